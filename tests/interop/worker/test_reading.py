@@ -148,7 +148,7 @@ def test_late_commit_for_a_deleted_topic_is_not_used(env, guarantee, tmp_path):
             await committed(env, {0: 1})
         async with Admin(env.bootstrap) as admin:
             late = await admin.committed(env.group, [place])
-        assert not inbox or late[place].metadata == "tautolog", "the store has the topic id and the epoch"
+        assert not inbox or late[place].metadata.startswith("tautolog inbox="), "the store has the topic id"
         await create_again(env)
         await env.send(*values(b"a", b"b"))
         await commit(env, late)

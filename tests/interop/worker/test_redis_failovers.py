@@ -230,6 +230,20 @@ def test_effects_that_a_failover_has_lost_are_made_again(broker, tmp_path):
         assert sold(setup.other) == list(range(30))
 
 
+def test_new_primary_grants_no_token_that_the_old_one_has_granted(tmp_path):
+    async def token(server, owner):
+        async with open_store(server.url, "shop") as store:
+            return (await store.lease(["orders"], owner, 60, force=True))["orders"]
+
+    with redis_setups.running("redis-sentinel", tmp_path) as setup:
+        setup.guide.kill()
+        first = asyncio.run(token(setup.primary, "first"))
+        wait_for(lambda: replicated(setup.primary, setup.other))
+        setup.other.ask("REPLICAOF", "NO", "ONE")
+        lost = asyncio.run(token(setup.primary, "second"))
+        assert first + 1 == lost < asyncio.run(token(setup.other, "third"))
+
+
 def test_failover_behind_one_address_is_followed(tmp_path):
     """Old connections stay with the demoted server, as with a DNS name or a load balancer."""
 

@@ -78,7 +78,7 @@ def test_store_of_the_first_release_still_counts(broker, tmp_path, request, kind
 def test_dead_letter_of_a_partly_refused_transaction_outlives_its_worker(broker, empty_redis, monkeypatch):
     env, tried = Environment(broker.bootstrap), []
 
-    async def unreachable(_self, message, _letter):
+    async def unreachable(_self, message, _letter, _in_pass):
         tried.append(message)
         raise KafkaConnectionError
 

@@ -88,6 +88,20 @@ def test_saved_ids_are_found(store, run):
     assert run(store.seen([])) == set()
 
 
+def test_first_fact_stays_for_ever_and_belongs_to_its_group(stores, store, run):
+    value = '{"it\'s": "%s"}' % ("long" * 1000)
+
+    async def of_other_group():
+        async with stores.another("other") as other:
+            return await other.facts(["id"])
+
+    for proposed in (value, "second"):
+        run(store.record("id", proposed))
+    stores.after(10_000_000)
+    assert run(store.facts(["missing", "id"])) == {"id": value}
+    assert run(of_other_group()) == {}
+
+
 def test_lease_has_one_owner_and_an_increasing_token(stores, store, run):
     first = run(store.lease(["x", "y"], "a", 10))
     assert set(first) == {"x", "y"}

@@ -1,4 +1,6 @@
-"""Redis returns at the same address: complete, empty, or with an older state. Only the last is a failover."""
+"""Redis returns at the same address: complete, empty, or with an older state. The worker repeats what
+an older state lacks, and stops if Redis is empty.
+"""
 
 from __future__ import annotations
 
@@ -12,7 +14,7 @@ from redis.asyncio import Redis
 from support.sizes import seeds
 from support.workers import running
 from tautolog.testing import simulated
-from tautolog.worker import Worker
+from tautolog.worker import Worker, WorkerError
 
 pytestmark = pytest.mark.slow
 
@@ -27,6 +29,7 @@ class Ledger:
         self.guarantee = guarantee
         self.runs = []
         self.ended = []
+        self.error = None
 
     async def start(self, *, keeps_data=True):
         self.cluster = await self.world.kafka(1, {"payments": 1})
@@ -45,7 +48,10 @@ class Ledger:
                 payment.transaction.rpush("booked", payment.offset)
             self.ended.append(payment.offset)
 
-        await worker.run()
+        try:
+            await worker.run()
+        except WorkerError as error:
+            self.error = str(error)
 
     async def send(self, count, seconds=0):
         async with AIOKafkaProducer(bootstrap_servers=self.cluster.bootstrap) as producer:
@@ -80,33 +86,18 @@ async def test_clean_restart_interrupts_no_handler(world, guarantee, caplog):
 
 @pytest.mark.parametrize("idle_seconds", [0, 6])
 @simulated(seeds=seeds(1, 5), faults=())
-async def test_emptied_redis_repeats_no_message(world, idle_seconds, caplog):
+async def test_worker_books_nothing_on_top_of_an_emptied_redis(world, idle_seconds, caplog):
     """The first call after the restart is a transaction, or the renewal of the lease."""
     ledger = await Ledger(world, "inbox").start(keeps_data=False)
     await ledger.book(3)
     ledger.redis.restart()
     await asyncio.sleep(idle_seconds)
-    await ledger.book(2)
-    await asyncio.sleep(30)
-    assert ledger.ended == list(range(5))
-    assert await ledger.booked() == [3, 4]
-    assert FAILOVER not in caplog.text
-    assert caplog.text.count("has been emptied") == 1
-    assert "tautolog group reset" in caplog.text
+    await ledger.send(2)
+    assert await world.until(lambda: ledger.error, 40)
+    assert "the store has been emptied" in ledger.error
+    assert ledger.ended == list(range(3))
+    assert await ledger.booked() == []
     assert "another worker" not in caplog.text
-
-
-@pytest.mark.parametrize("keeps_data", [False, True])
-@simulated(seeds=1, faults=())
-async def test_next_worker_says_that_redis_was_emptied_while_none_ran(world, keeps_data, caplog):
-    ledger = await Ledger(world, "inbox").start(keeps_data=keeps_data)
-    await ledger.book(3)
-    ledger.host.stop()
-    assert await world.until(lambda: not ledger.host.is_running, 10)
-    ledger.redis.restart()
-    ledger.host.restart()
-    await ledger.book(1)
-    assert ("the store has no progress of payments-0" in caplog.text) != keeps_data
 
 
 async def snapshot(ledger):

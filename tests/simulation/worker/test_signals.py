@@ -135,7 +135,7 @@ async def test_partition_that_waits_for_its_last_owner_has_its_lag_and_its_reaso
     assert await world.until(lambda: (status_of(second).lag, status_of(second).waits) == ({moved: 0}, {}), 40)
 
 
-@pytest.mark.parametrize("cause", ["lifespan", "decoder", "transaction", "Kafka", "stores"])
+@pytest.mark.parametrize("cause", ["lifespan", "decoder", "transaction", "Kafka"])
 @simulated(seeds=1, faults=())
 async def test_each_long_wait_is_logged(world, caplog, cause):
     cluster = await world.kafka(brokers=1, topics={"jobs": 1})
@@ -151,11 +151,10 @@ async def test_each_long_wait_is_logged(world, caplog, cause):
     async def decode(_):
         await wait_if("decoder")
 
-    for host in ("first", "second")[: 1 + (cause == "stores")]:
-        settings = {"guarantee": "lease", "kafka": {"isolation_level": "read_committed"}, "lifespan": lifespan}
-        worker = Worker("reports", bootstrap=cluster.bootstrap, store="memory:", **settings)
-        worker.on("jobs", decode=decode)(lambda _: None)
-        world.host(host).run(worker.run)
+    settings = {"guarantee": "lease", "kafka": {"isolation_level": "read_committed"}, "lifespan": lifespan}
+    worker = Worker("reports", bootstrap=cluster.bootstrap, store="memory:", **settings)
+    worker.on("jobs", decode=decode)(lambda _: None)
+    world.host("first").run(worker.run)
     await send(cluster, (0, b"k", b"1"))
     await asyncio.sleep(5)
     if cause == "Kafka":
@@ -165,7 +164,6 @@ async def test_each_long_wait_is_logged(world, caplog, cause):
         "decoder": "for its decoder, or a free process, at jobs-0 offset 0",
         "transaction": "for the end of a producer's transaction at offset 1",
         "Kafka": "jobs-0: has waited 10 s for Kafka, which is not responding",
-        "stores": "their leases do not exclude",
     }
     async with contextlib.AsyncExitStack() as stack:
         if cause == "transaction":

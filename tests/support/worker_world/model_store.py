@@ -110,6 +110,12 @@ class ModelStore(Store):
     async def release(self, held: Mapping[str, int]) -> None:
         await (await self._reach()).release(held)
 
+    async def record(self, name: str, value: str) -> None:
+        await (await self._reach()).record(name, value)
+
+    async def facts(self, names: Collection[str]) -> dict[str, str]:
+        return await (await self._reach()).facts(names)
+
     async def report(self, status: WorkerStatus, seconds: float = 10.0) -> None:  # `reports` never expire
         await self._reach()
         self._database.reports[status.worker] = status

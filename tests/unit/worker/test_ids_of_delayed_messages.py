@@ -10,9 +10,10 @@ from tautolog.worker.message import Message, Origin
 from tautolog.worker.store import Progress
 from tautolog.worker.store.base import IdsTaken
 from tautolog.worker.store.memory import MemoryStore
+from tautolog.worker.store.passes import NO_PASSES
 from tautolog.worker.store.retrying import RetryingStore
 
-PARTITION = SimpleNamespace(held={"orders:0": 1}, subscription=SimpleNamespace(id=None))
+PARTITION = SimpleNamespace(held={"orders:0": 1}, subscription=SimpleNamespace(id=None), passes=NO_PASSES)
 
 
 @pytest.mark.parametrize("method", [Ids.run, Ids.run_claiming])

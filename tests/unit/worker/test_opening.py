@@ -27,11 +27,21 @@ class Group:
         self._store = RetryingStore(MemoryStore("group"))
 
     async def open(self, name):
-        topics, settings = {"orders": SimpleNamespace(id="id", uuid=b"id")}, {"auto_offset_reset": "earliest"}
+        topics, settings = (
+            {"orders": SimpleNamespace(id="id", uuid=b"id", leaders={0: Leader()})},
+            {"auto_offset_reset": "earliest"},
+        )
         cluster = AsyncMock(id="cluster", topics=topics, settings=settings, leader=lambda _: Leader())
         admin = AsyncMock(committed=AsyncMock(side_effect=lambda *_: dict(self.commits)))
         consumer = AsyncMock(commit=AsyncMock(side_effect=self.commits.update))
-        parts = {"orders": SimpleNamespace(id=None)}, cluster, admin, consumer, self._store, Leases(self._store, name)
+        parts = (
+            {"orders": SimpleNamespace(id=None, topic="orders")},
+            cluster,
+            admin,
+            consumer,
+            self._store,
+            Leases(self._store, name),
+        )
         opener = Opener("group", guarantee_named("at-least-once"), *parts, None)
         (opened,) = await opener.open([ORDERS])
         return opener, opened.partition

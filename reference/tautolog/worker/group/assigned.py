@@ -28,6 +28,7 @@ from tautolog.worker.handling.keys import KeyOrder
 from tautolog.worker.handling.retries import FIRST_ATTEMPT, Pending, resumed
 from tautolog.worker.message import Message, names
 from tautolog.worker.store import DeadLetter, Form, Known, Note, Partition, Progress
+from tautolog.worker.store.passes import NO_PASSES, Passes
 from tautolog.worker.subscription import Subscription
 
 log = logging.getLogger("tautolog.worker")
@@ -82,6 +83,8 @@ class Assigned:
         revoked: No job may start.
         lost: Another worker may already own the partition: nothing may be committed.
         expiring: Its lease was not renewed in time, and its handlers are cancelled.
+        passes: The resets of the subscription's topic.
+        is_exact: The store commits each effect with its offset, so a reset must not double an effect either.
         sort_out: The hook of `delay/` for fetched messages.
         commit, unsaved, marks, jobs, records: The parts that other modules own (`assigned_parts.py`).
 
@@ -97,6 +100,9 @@ class Assigned:
         held: Mapping[str, int],
         commits: CommitFormat | None = None,
         epoch: int = -1,
+        *,
+        passes: Passes = NO_PASSES,
+        is_exact: bool = False,
     ) -> None:
         self.topic_partition = partition
         self.log = log
@@ -109,6 +115,8 @@ class Assigned:
         self.revoked = False
         self.lost = False
         self.expiring = False
+        self.passes = passes
+        self.is_exact = is_exact
         self.sort_out: Callable[[Assigned, list[Message]], list[Message]] | None = None
         self.commit = Commit(start, commits or CommitFormat(), stored=start, stored_epoch=known.epoch)
         self.unsaved = UnsavedAttempts()

@@ -43,6 +43,13 @@ class MemberAssignment:
         topics = [(reader.string(), [reader.int32() for _ in range(reader.int32())]) for _ in range(reader.int32())]
         return cls(version, topics, reader.user_data())
 
+    def encode(self) -> bytes:
+        parts = [self.version.to_bytes(2), len(self.assignment).to_bytes(4)]
+        for topic, numbers in self.assignment:
+            parts += len(topic).to_bytes(2), topic.encode(), len(numbers).to_bytes(4)
+            parts += (number.to_bytes(4) for number in numbers)
+        return b"".join([*parts, len(self.user_data).to_bytes(4), self.user_data])
+
     def partitions(self) -> list[TopicPartition]:
         return [TopicPartition(topic, number) for topic, numbers in self.assignment for number in numbers]
 

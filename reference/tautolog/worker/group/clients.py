@@ -20,6 +20,7 @@ from tautolog.worker.errors import CutOff, WorkerError
 from tautolog.worker.group.handovers import Handovers
 from tautolog.worker.group.lifetime import Leaving
 from tautolog.worker.group.member import Member, MemberIdentity
+from tautolog.worker.group.same_store import StoreIdentity
 from tautolog.worker.group.topics import Topics
 from tautolog.worker.monitoring.counters import Counters
 from tautolog.worker.monitoring.status import name_of
@@ -56,7 +57,8 @@ class Clients:
         self.cluster = KnownCluster(options.bootstrap, self.settings, subscriptions)
         unique = uuid.uuid4().hex[:8]
         self.owner = f"{self.name}-{unique}"
-        self.handovers = Handovers(int(unique, 16), needs_leases=options.guarantee.excludes_by_lease)
+        self.store_identity = StoreIdentity(options.store, self.name)
+        self.handovers = Handovers(self.store_identity, identity.seniority, needs_leases=options.guarantee.leases)
         announced = self.handovers.announced(self.settings)
         self.member = Member(options.bootstrap, options.group, subscriptions, announced, identity)
         self.topics = Topics(subscriptions, self.cluster, self.member)

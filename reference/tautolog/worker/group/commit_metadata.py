@@ -6,8 +6,8 @@ reach a new topic with the same name. A commit with another id counts as no offs
 The last word has the leader epoch, because aiokafka's transactions cannot send Kafka's own field for it. It names its offset and its cluster, because
 tools that move or mirror an offset may keep the metadata.
 
-With the guarantee "inbox", the metadata is only `tautolog`, and the store has the id and the epoch. All workers of
-such a group share that store.
+With the guarantee "inbox", the metadata is `tautolog inbox=CLUSTER-ID`, and the store has the id and the epoch. All
+workers of such a group share that store, so such a commit proves that the store has had progress (`store/resume.py`).
 """
 
 from __future__ import annotations
@@ -52,11 +52,11 @@ class CommitFormat(NamedTuple):
         """Whether a commit was made for an earlier topic with this name. One that a mirror has copied from another cluster was not.
 
         >>> found = "tautolog here old epoch=1,offset=5,cluster=here", "tautolog there old", "tautolog", ""
-        >>> list(map(CommitFormat("tautolog here new").is_outdated, found))
+        >>> list(map(CommitFormat("tautolog here new", "here").is_outdated, found))
         [True, False, False, False]
         """
         theirs, ours = mark_of(metadata).rpartition(" "), self.mark.rpartition(" ")
-        return self.mark != MARK and theirs[0] == ours[0] and theirs[2] != ours[2]
+        return self.cluster_id is not None and self.mark != MARK and theirs[0] == ours[0] and theirs[2] != ours[2]
 
 
 def mark_of(metadata: str | None) -> str:

@@ -4,6 +4,8 @@ It would not if it has another store, or is no worker. So each member says when 
 which partitions it still works. If all have the same store, the leader says so with the assignment. Otherwise it leaves these
 partitions where they are, because their owners could not know of a new member when they joined. They then end their work, and join
 again. From then on they end it before each rebalance.
+
+A member that the leader keeps out because of its store (`same_store.py`) counts for none of this.
 """
 
 from __future__ import annotations
@@ -11,75 +13,93 @@ from __future__ import annotations
 import contextlib
 import json
 import logging
-import socket
-from collections.abc import Collection, Mapping
+import time
+from collections.abc import Collection, Iterable, Mapping
 from typing import Any
 
 from aiokafka import TopicPartition
+from attrs import define
 
 from tautolog import __version__
-from tautolog.worker.store import Partition, Progress, StoreError
-from tautolog.worker.store.retrying import RetryingStore
+from tautolog.worker.group.assignors import MemberAssignment, MemberSubscription
+from tautolog.worker.group.same_store import StoreIdentity, Verdict, judge
 
 log = logging.getLogger("tautolog.worker")
 
 MARK = b"\0tautolog.handover\0"
 """In the user data of a subscription, this mark is before and after the announcement. The user data of an assignment
 ends with the mark if all members agree."""
-NUMBERS = Partition("store", 0)
-"""A made-up partition whose finished offsets are random numbers that tell one store from another. A URL cannot do that,
-because each machine has a `localhost` and the same paths."""
+
+
+@define
+class Seniority:
+    """When the group first accepted a worker, in seconds since 1970. It outlasts a membership."""
+
+    since: float | None = None
 
 
 class Handovers:
-    """What one membership tells its group, and learns from it. `number` is random.
-
-    `needs_leases` says that nothing but the leases of the store keeps two workers apart.
+    """What one membership tells its group, and learns from it. `needs_leases` says that its guarantee does.
 
     Attributes:
         agreed: Each member of the last generation waits for the handover leases of this one.
         busy: The partitions on which this worker still works when it joins.
+        verdict: Set while the leader keeps this worker out.
+        waits: The number of rebalances in a row in which it has done so.
 
     """
 
-    def __init__(self, number: int, *, needs_leases: bool = False) -> None:
+    def __init__(self, store: StoreIdentity, seniority: Seniority, *, needs_leases: bool = False) -> None:
         self.agreed = False
+        self.busy: Collection[TopicPartition] = ()
+        self.verdict: Verdict | None = None
+        self.waits = 0
+        self._store = store
+        self._seniority = seniority
         self._needs_leases = needs_leases
         self._warned = False
-        self.busy: Collection[TopicPartition] = ()
-        self._number = number
-        self._store_ids = [str(number)]  # until the store has answered, it counts as one of its own
-
-    async def identify(self, store: RetryingStore, url: str) -> None:
-        """Read the numbers of the store. It gets several if its first workers start at once, and each of them sees the first."""
-        machine = socket.gethostname() if url.startswith("sqlite:") else ""  # an image may contain a copy of the file
-        with contextlib.suppress(StoreError):  # the worker can do without them
-            if not (await store.load([NUMBERS]))[NUMBERS].finished:
-                await store.save(Progress(finished={NUMBERS: [range(self._number, self._number + 1)]}), {})
-            numbers = (await store.load([NUMBERS]))[NUMBERS].finished
-            self._store_ids = [f"{one.start} {machine}" for one in numbers]
 
     def announced(self, settings: Mapping[str, Any]) -> dict[str, Any]:
         """The settings for the consumer, with assignors that carry the announcements."""
         assignors = [_Assignor(one, self) for one in settings["partition_assignment_strategy"]]
         return {**settings, "partition_assignment_strategy": assignors}
 
-    def learn(self, *, agreed: bool) -> None:
+    def learn(self, user_data: bytes) -> None:
         """Take the result of a rebalance, and say so if the stores have begun to differ."""
-        if not agreed and not self._warned:
-            log.log(
-                logging.ERROR if self._needs_leases else logging.WARNING,
-                "the workers of this group have different stores, or a member is no worker; with different stores, %s: "
-                "give all of them the same store=, in PostgreSQL or Redis if they run on several machines",
-                "their leases do not exclude each other, and two workers can run a message at once with the same token"
+        self.agreed = MARK in user_data
+        self.verdict = _verdict_in(user_data)
+        if self.verdict:
+            self.waits += 1
+            return
+        self.waits = 0
+        if self._seniority.since is None:
+            self._seniority.since = time.time()
+        if not self.agreed and not self._warned:
+            log.warning(
+                "the workers of this group may have different stores, or a member is no worker; with different stores, "
+                "%s: give all of them the same store=, in PostgreSQL or Redis if they run on several machines",
+                "their leases do not exclude each other"
                 if self._needs_leases
                 else "a new owner does not know the finished messages, the ids and the retries of a partition",
             )
-        self.agreed, self._warned = agreed, not agreed
+        self._warned = not self.agreed
 
     def announcement(self) -> bytes:
         """What this worker says when it joins. With its version, a later release can refuse to run beside it."""
-        return json.dumps({"store": self._store_ids, "busy": list(self.busy), "version": __version__}).encode()
+        store = {"store": self._store.names, "is_current": self._store.is_current, "needs_leases": self._needs_leases}
+        store |= {"worker": self._store.worker, "reports": self._store.reports}
+        member = {"since": self._seniority.since, "waits": self.waits, "busy": list(self.busy)}
+        return json.dumps({**store, **member, "version": __version__}).encode()
+
+
+def needs_verdict(inherited: MemberAssignment, subscriptions: Iterable[MemberSubscription]) -> bool:
+    """Whether the leader must compare the stores again. A restarted static member inherits without a rebalance."""
+    said = {str(number): _take_announcement(subscription) for number, subscription in enumerate(subscriptions)}
+    return bool(_verdict_in(inherited.user_data) or judge(said))
+
+
+def _verdict_in(user_data: bytes) -> Verdict | None:
+    return next((verdict for verdict in Verdict if verdict.value == user_data), None)
 
 
 class _Assignor:
@@ -95,8 +115,13 @@ class _Assignor:
 
     def assign(self, cluster: Any, members: Mapping[str, Any]) -> Any:
         said = {member: _take_announcement(one) for member, one in members.items()}
+        kept_out = {member: MemberAssignment(0, [], verdict.value) for member, verdict in judge(said).items()}
+        accepted = {member: subscription for member, subscription in members.items() if member not in kept_out}
+        return {**self._assign(cluster, accepted, said), **kept_out}
+
+    def _assign(self, cluster: Any, members: Mapping[str, Any], said: Mapping[str, Mapping[str, Any]]) -> Any:
         assignments = self._assignor.assign(cluster, members)
-        if set.intersection(*(set(one.get("store", ())) for one in said.values())):
+        if len(members) == 1 or set.intersection(*(set(said[member].get("store", ())) for member in members)):
             return {member: _with(one, MARK) for member, one in assignments.items()}
         if not any(isinstance(one, bytes) for one in assignments.values()):
             for member in assignments:
@@ -106,7 +131,7 @@ class _Assignor:
         return assignments
 
     def on_assignment(self, assignment: Any) -> None:
-        self._handovers.learn(agreed=MARK in (assignment.user_data or b""))
+        self._handovers.learn(assignment.user_data or b"")
         self._assignor.on_assignment(_with(assignment, b""))
 
 

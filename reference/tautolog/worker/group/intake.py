@@ -21,6 +21,7 @@ from tautolog.worker.monitoring.counters import Counters
 from tautolog.worker.options import Options
 from tautolog.worker.reading.fetching import Fetcher, Reactions
 from tautolog.worker.reading.reading import Reader, Source
+from tautolog.worker.sending.own_stores import DEFAULT_STORE
 
 log = logging.getLogger("tautolog.worker")
 
@@ -81,6 +82,7 @@ class PartitionIntake:
             work.store,
             work.leases,
             work.transactions,
+            has_default_store=options.store == DEFAULT_STORE,
         )
         self._fetcher = Fetcher(
             clients.cluster, counters, Reactions(leaving.begin, self._truncated, self.opener.refresh)

@@ -15,7 +15,7 @@ from typing import Any, NamedTuple, Protocol
 from aiokafka import TopicPartition
 from aiokafka.errors import CommitFailedError, KafkaError
 from aiokafka.structs import OffsetAndMetadata
-from attrs import define
+from attrs import Factory, define
 
 from tautolog.client.protocol import METADATA, Api, name_of_code
 from tautolog.protocol.errors import ErrorCode
@@ -40,6 +40,7 @@ from tautolog.worker.connections.refusals import DENIED, NoAnswerError, describe
 from tautolog.worker.connections.retries import MUST_JOIN, NO_COORDINATOR, OF_CONNECTION, backoff_seconds
 from tautolog.worker.errors import WorkerError, first_of
 from tautolog.worker.group.assignors import AssignorCluster, MemberAssignment, MemberSubscription
+from tautolog.worker.group.handovers import Seniority, needs_verdict
 
 log = logging.getLogger("tautolog.worker")
 
@@ -75,6 +76,7 @@ class MemberIdentity:
     """
 
     member_id: str = ""
+    seniority: Seniority = Factory(Seniority)
 
 
 class _Generation(NamedTuple):
@@ -218,7 +220,7 @@ class Member:
         return _Generation(joined.generation_id, joined.member_id, frozenset(assignment.partitions()))
 
     async def _is_outdated(self, assignment: MemberAssignment) -> bool:
-        """Whether a partition has no owner, or one that does not read it.
+        """Whether a partition has no owner, or one that does not read it, or one with another store.
 
         The coordinator gives a restarted static member its old assignment, even if its topics or their partitions have changed.
         """
@@ -229,6 +231,8 @@ class Member:
             raise NoAnswerError(name_of_code(group.error_code))
         if group.group_state != "Stable":  # a rebalance has begun anyway
             return False
+        if needs_verdict(assignment, (MemberSubscription.decode(member.member_metadata) for member in group.members)):
+            return True
         owned = {
             name for member in group.members for name in MemberAssignment.decode(member.member_assignment).partitions()
         }

@@ -35,16 +35,21 @@ from tautolog.worker.group.lifetime import Leaving, Routines
 from tautolog.worker.group.member import MemberIdentity
 from tautolog.worker.group.observer import Observer
 from tautolog.worker.group.owned import PAUSE_SECONDS, Occupied
+from tautolog.worker.group.same_store import Verdict
 from tautolog.worker.group.work import SAVE_SECONDS, Work
 from tautolog.worker.monitoring.counters import Counters
 from tautolog.worker.monitoring.health import Health
 from tautolog.worker.options import Options
-from tautolog.worker.store import Store, StoreError
+from tautolog.worker.store import Store, StoreError, without_login
 
 log = logging.getLogger("tautolog.worker")
 
 HANDOVER_SECONDS = 5.0
 """A rebalance waits this long for the store and for the commits. Then they go on beside it."""
+IDENTIFY_SECONDS = 1.0
+"""Each later rebalance waits this long for the id of the store."""
+MAX_WAIT_SECONDS = 60.0
+"""A worker that is kept out joins again after a delay that doubles up to this, because rebalances pause the group."""
 
 
 class Membership:
@@ -96,6 +101,7 @@ class Membership:
         self._of_group: list[asyncio.Task[None]] = []
         self._reassigned = False  # after it has begun to leave
         self._handing_over = asyncio.Lock()
+        self._identifying: asyncio.Task[None] | None = None
 
     async def run(self) -> None:
         """Join the group, and process messages until a part decides to leave. A cancelled `run` leaves in that way."""
@@ -116,6 +122,8 @@ class Membership:
         self._assignment.partitions = []
         self._assignment.is_rebalancing = True
         await self._hand_over()
+        if self._options.guarantee.leases and self._routines and not self._leaving.begun.is_set():
+            await self._identify_store(IDENTIFY_SECONDS)
         handovers = self._clients.handovers
         if handovers.agreed:
             busy = [partition for partition in self._work.owned.all if partition.jobs.running or not partition.lost]
@@ -127,6 +135,9 @@ class Membership:
         """Start reading."""
         handovers = self._clients.handovers
         self._assignment.reported = sorted(assigned)
+        if handovers.verdict:
+            self._stay_out(handovers.verdict)
+            return
         if handovers.busy and not handovers.agreed and self._routines:
             for partition in self._work.owned.all:
                 partition.commit.allowed = partition.topic_partition in assigned
@@ -161,8 +172,7 @@ class Membership:
         self._routines.begin(self._watch_stopping())
         self._routines.begin(self._leave_early())
         try:
-            identified = self._routines.begin(self._clients.handovers.identify(self._work.store, self._options.store))
-            await asyncio.wait([identified], timeout=HANDOVER_SECONDS)
+            await self._identify_store(HANDOVER_SECONDS)
             self._of_group.append(self._routines.begin(self._stay_in_group()))
             await self._leaving.begun.wait()
             if self._leaving.cut_off:  # the next membership begins while long handlers run on
@@ -179,6 +189,37 @@ class Membership:
                 self._work.stop()
                 self._observer.reporter.close()
                 self._routines.cancel()
+
+    async def _identify_store(self, seconds: float) -> None:
+        """Read the id of the store. If that takes longer, the worker joins without a current one."""
+        if self._identifying is None or self._identifying.done():
+            self._identifying = self._routines.begin(self._clients.store_identity.read(self._work.store, self._store))
+        await asyncio.wait([self._identifying], timeout=seconds)
+
+    def _stay_out(self, verdict: Verdict) -> None:
+        """The leader has given this worker no partition, because its store is not known to be that of the group."""
+        options = self._options
+        self._work.owned.close(list(self._work.owned.open.values()))
+        if verdict is Verdict.STOP:
+            self._leaving.begin(
+                WorkerError(
+                    f"the store {without_login(options.store)} is not that of the other workers of the group "
+                    f"{options.group}, so guarantee={options.guarantee.name!r} cannot hold, and this worker stops: "
+                    "give all of them the same store=, in PostgreSQL or Redis if they run on several machines; "
+                    "to change the store, stop all workers first"
+                )
+            )
+        elif self._routines:
+            self._routines.begin(self._join_later())
+
+    async def _join_later(self) -> None:
+        handovers = self._clients.handovers
+        waits = handovers.waits
+        if waits > 1:
+            log.warning("this worker gets no partition until it is known to have the store of its group")
+        await asyncio.sleep(min(2 ** (waits - 1), MAX_WAIT_SECONDS))
+        if handovers.waits == waits and not self._leaving.begun.is_set():
+            self._clients.member.join_again()
 
     async def _hand_over(self) -> None:
         """Prepare the partitions for another owner."""

@@ -30,11 +30,13 @@ from tautolog.worker.group.assigned import Assigned
 from tautolog.worker.group.commit_metadata import CommitFormat, is_of_worker, mark_of
 from tautolog.worker.group.leases import Leases, handover_of
 from tautolog.worker.group.member import Member
+from tautolog.worker.group.resets import Resets
 from tautolog.worker.group.validation import validate, validate_stored
 from tautolog.worker.guarantees import Guarantee
 from tautolog.worker.sending.transactions import Transactions
 from tautolog.worker.store import Known, LeaseLost, Partition, Progress
-from tautolog.worker.store.resume import MARK, start
+from tautolog.worker.store.passes import NO_PASSES
+from tautolog.worker.store.resume import MARK, emptied_store, start
 from tautolog.worker.store.retrying import RetryingStore
 from tautolog.worker.subscription import Subscription
 
@@ -78,6 +80,8 @@ class Opener:
         store: RetryingStore,
         leases: Leases,
         transactions: Transactions | None,
+        *,
+        has_default_store: bool = False,
     ) -> None:
         self.leased: set[TopicPartition] = set()
         self.unvalidated: set[TopicPartition] = set()
@@ -91,6 +95,8 @@ class Opener:
         self._store = store
         self._leases = leases
         self._transactions = transactions
+        self._resets = Resets(group, cluster, admin, store, in_store=guarantee.in_store)
+        self._has_default_store = has_default_store
         self._unopened: dict[TopicPartition, Partition] = {}
         self._first_commits: dict[TopicPartition, OffsetAndMetadata] = {}
         self._restarts: dict[Partition, int] = {}
@@ -137,6 +143,9 @@ class Opener:
         if not (partitions := list(logs)):
             return []
         self._unopened |= logs
+        sources = {self._subscriptions[partition.topic].topic for partition in partitions}
+        if not self._guarantee.in_kafka:  # there an id belongs to one offset, so a reset repeats it anyway
+            await self._resets.follow({name: topic for name, topic in topics.items() if name in sources})
         if self._transactions:
             await self._transactions.open(partitions)
         committed = await self._admin.committed(self._group, partitions)
@@ -164,6 +173,10 @@ class Opener:
         committed = {
             topic_partition: offset for topic_partition, offset in committed.items() if topic_partition not in outdated
         }
+        self._refuse_emptied_store(
+            {name: committed[name] for name, key in logs.items() if name in committed and not known[key].has_progress},
+            topics,
+        )
         of_commits = {name: formats[name.topic].position(committed[name]) for name in logs if name in committed}
         of_store = {name: OffsetAndEpoch(known[key].end, known[key].epoch) for name, key in logs.items()}
         committed_offsets = {name: commit.offset for name, commit in committed.items()}
@@ -189,7 +202,9 @@ class Opener:
             for name, offset in starts.items()
             if resumed[name].needs_commit
         }:
+            await self._save_starts({logs[name]: starts[name] for name in commits if self._needs_progress(name)}, held)
             await self._member.commit(commits)
+        await self._resets.enter([logs[name] for name in starts])
         self._first_commits |= committed | commits
         if noted := {note: [range(1)] for topic_partition in starts for note in notes.get(topic_partition, ())}:
             await self._store.save(Progress(finished=noted), {})  # only now, because the old commit is replaced
@@ -199,7 +214,12 @@ class Opener:
             self._truncations.pop((name, key), None)
             del self._unopened[name]
             subscription, lease = self._subscriptions[name.topic], _lease_of(key, held)
-            partition = Assigned(name, key, subscription, offset, state, lease, formats[name.topic], epoch)
+            source = topics.get(subscription.topic)  # for a due topic, that of its messages
+            partition = Assigned(
+                *(name, key, subscription, offset, state, lease, formats[name.topic], epoch),
+                passes=self._resets.passes.get(source.id, NO_PASSES) if source else NO_PASSES,
+                is_exact=self._guarantee.in_store,
+            )
             if self._guarantee.in_store and offset == 0 and not state.is_finished(0):
                 partition.unsaved.attempts[0] = state.attempts.get(0, 0)  # `store/resume.py` says why
             opened.append(Opened(partition, topics[name.topic].uuid, state))
@@ -235,6 +255,39 @@ class Opener:
             )
 
         return [one for one in partitions if not is_own(one)]
+
+    def _needs_progress(self, partition: TopicPartition) -> bool:
+        """Whether the worker cannot do without what the store has known of this partition.
+
+        Ids from `id=` are needed, too. But a user who has named a store has chosen how long they last.
+        """
+        has_ids = self._subscriptions[partition.topic].id is not None
+        return self._guarantee.in_store or (has_ids and self._has_default_store)
+
+    def _refuse_emptied_store(
+        self, unknown: Mapping[TopicPartition, OffsetAndMetadata], topics: Mapping[str, Topic]
+    ) -> None:
+        """Raise `WorkerError` if one of these commits proves that the store has had progress of its partition."""
+        lost = {
+            partition: commit.offset
+            for partition, commit in sorted(unknown.items())
+            if commit.offset and self._needs_progress(partition) and self._is_own(commit, topics[partition.topic])
+        }
+        if lost:
+            raise WorkerError(emptied_store(self._group, lost, inbox=self._guarantee.in_store))
+
+    def _is_own(self, commit: OffsetAndMetadata, topic: Topic) -> bool:
+        """Whether a worker like this one has made a commit, and in this cluster."""
+        mark = mark_of(commit.metadata)
+        if self._guarantee.in_store and mark == MARK:  # of 0.13, whose other guarantees name the topic if it has an id
+            return topic.uuid != ZERO_UUID
+        return mark == self._format(topic).mark
+
+    async def _save_starts(self, starts: Mapping[Partition, int], held: Mapping[str, int]) -> None:
+        """Save the offsets before their first commit, or else a crash between the two would look like a loss."""
+        for partition, offset in starts.items():
+            if offset:
+                await self._rewrite(Progress(finished={partition: [range(offset)]}), _lease_of(partition, held))
 
     async def _handed_over(self, logs: dict[TopicPartition, Partition]) -> dict[TopicPartition, Partition]:
         """Leave out the partitions on which the handlers of another worker still run."""
@@ -376,7 +429,7 @@ class Opener:
 
     def _format(self, topic: Topic) -> CommitFormat:
         if self._guarantee.in_store:
-            return CommitFormat()
+            return CommitFormat(f"{MARK} inbox={self._cluster.id}")
         return CommitFormat(
             MARK if topic.uuid == ZERO_UUID else f"{MARK} {self._cluster.id} {topic.id}", self._cluster.id
         )

@@ -78,7 +78,7 @@ class Saver:
             if partition.log in changed or partition.commit.stored_epoch < partition.read_to.epoch:
                 partition.with_epoch(progress)
                 partition.commit.stored_epoch = partition.read_to.epoch
-        if progress.partitions():
+        if progress.partitions() or progress.ids:
             try:
                 await self._store.save(progress, held)
             except LeaseLost:

@@ -43,6 +43,8 @@ RECORD_HEADER = "tautolog.id.record"
 """The `record_id` of a message that has no id of its own, because a redriven record has a new leader epoch and a new timestamp."""
 TIMESTAMP_HEADER = "tautolog.timestamp"
 """With `expires_after=`, this header has the first timestamp of the message, because a redriven record has a new timestamp."""
+PASS_HEADER = "tautolog.id.pass"  # noqa: S105  # no password
+"""The pass of a message that has failed after a reset. Ids from before it do not count for a redriven copy."""
 ORIGINAL_HEADER = "tautolog.original"
 OMITTED_HEADER = "tautolog.omitted"
 """Only a dead letter in a smaller form has these two headers: the place of the message, and the parts of the message
@@ -51,7 +53,7 @@ PREFIX = "__dlq.errors."
 LONGEST_REASON, SHORT_TEXT = 1000, 100
 
 
-def headers(message: Message, letter: DeadLetter, group: str) -> Headers:
+def headers(message: Message, letter: DeadLetter, group: str, in_pass: str = "") -> Headers:
     """The headers of a dead letter.
 
     >>> message = Message("orders", 2, 7, headers=(("source", b"shop"),))
@@ -79,13 +81,15 @@ def headers(message: Message, letter: DeadLetter, group: str) -> Headers:
     }
     if (original := record_id(message)) != message.id:
         about[RECORD_HEADER] = original
+    if in_pass:
+        about[PASS_HEADER] = in_pass
     if (message.first_timestamp or -1) > 0:
         about[TIMESTAMP_HEADER] = message.first_timestamp
     if letter.form != Form.WHOLE:
         about[f"{PREFIX}sha256"] = fingerprint(message)
         about[ORIGINAL_HEADER] = message.place
         about[OMITTED_HEADER] = "key,value,headers" if smallest else "value"
-    ours = (GROUP_HEADER, ID_HEADER, ID_TOPIC_HEADER, ORIGINAL_HEADER, OMITTED_HEADER)
+    ours = (GROUP_HEADER, ID_HEADER, ID_TOPIC_HEADER, PASS_HEADER, ORIGINAL_HEADER, OMITTED_HEADER)
     given = tracing.replaced(message.headers, message.last_span) if message.in_its_trace else message.headers
     own = [
         (writable(name), value)
@@ -151,7 +155,7 @@ class DeadLetters:
         self._producer = producer
         self._group = group
 
-    async def record(self, message: Message, letter: DeadLetter) -> Record:
+    async def record(self, message: Message, letter: DeadLetter, in_pass: str = "") -> Record:
         """Return the record of a dead letter. Raises `KafkaError` if its topic is not available."""
         partitions = await self._producer.partitions(letter.topic)
         key, value = message.key, message.value
@@ -162,16 +166,16 @@ class DeadLetters:
         fields: dict[str, Any] = {
             "key": key,
             "value": b"" if key is None and value is None else value,  # aiokafka sends no record without both
-            "headers": list(headers(message, letter, self._group)),
+            "headers": list(headers(message, letter, self._group, in_pass)),
             "partition": message.partition % partitions,
         }
         return Record(letter.topic, fields, letter=letter)
 
-    async def send(self, message: Message, letter: DeadLetter) -> None:
+    async def send(self, message: Message, letter: DeadLetter, in_pass: str = "") -> None:
         """Write one dead letter, in the largest form that Kafka accepts. Raises `KafkaError` if it accepts none now."""
         while True:
             try:
-                await self._producer.write([await self.record(message, letter)])
+                await self._producer.write([await self.record(message, letter, in_pass)])
             except RecordRefusedError as error:
                 if letter.form == Form.PLACE_ONLY:
                     raise

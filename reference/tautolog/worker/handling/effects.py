@@ -29,6 +29,7 @@ from tautolog.worker.handling.django_connections import call_and_tidy
 from tautolog.worker.handling.fencing_tokens import FencingTokens
 from tautolog.worker.handling.handler_task import HandlerTask
 from tautolog.worker.handling.ids import BUSY_SECONDS, Claim, Identity, Ids
+from tautolog.worker.handling.repeats import FAILED, SKIPPED, mark_without_effect, pass_for_letter
 from tautolog.worker.handling.retries import FIRST_ATTEMPT
 from tautolog.worker.handling.steps import NotNow
 from tautolog.worker.handling.undone_cleanups import JobLost, UndoneCleanups, leave_out, lost_among
@@ -112,9 +113,10 @@ class Effects:
         job.runner.waits_for = "the store"
         return self._run_claimed(job, messages, Claim(messages))
 
-    async def write_dead_letter(self, partition: Assigned, message: Message, letter: DeadLetter) -> None:  # noqa: ARG002  # for subclasses
+    async def write_dead_letter(self, partition: Assigned, message: Message, letter: DeadLetter) -> None:
         """Write a dead letter. Raises `KafkaError`."""
-        await self._dead_letters.send(message, letter)
+        await self._dead_letters.send(message, letter, pass_for_letter(partition, message))
+        mark_without_effect(FAILED, partition, [message])
 
     async def call(
         self, job: Job, messages: list[Message], outbox: Outbox | None = None, transaction: Revocable | None = None
@@ -188,7 +190,10 @@ class Effects:
                 await self._tokens.assign(job.partition, claim)
             await self._call_and_commit(job, claim)
         self._counters.finished += len(claim.messages)
-        self._counters.skipped += skipped
+        if skipped:  # only now, because one may be the copy of a message of this attempt
+            self._counters.skipped += skipped
+            handled = set(claim.messages)
+            mark_without_effect(SKIPPED, job.partition, (message for message in messages if message not in handled))
 
     async def _call_and_commit(self, job: Job, claim: Claim) -> None:
         if records := await self.call(job, claim.messages):

@@ -9,6 +9,7 @@ A wrong match drops a message. So the store gets a *key* for each id, which says
 - The key for the header `tautolog.id` also contains the key and the value of the message. Applications copy all headers to the
   records that they send, and these records are other messages.
 - A delayed message is recognised by its offset, which a new record can get after a truncation. So it also has a key with its timestamp.
+- After a reset of the group, an automatic id also has a key with its pass (`repeats.py`). One from `id=` has none.
 
 Earlier versions stored the ids themselves. They are looked up, too, until they expire.
 """
@@ -37,7 +38,8 @@ from tautolog.worker.handling.dead_letters import (
     fingerprint,
     reason,
 )
-from tautolog.worker.message import Message, fetched_timestamp
+from tautolog.worker.handling.repeats import PassKeys, is_repeated, pass_keys
+from tautolog.worker.message import Message, fetched_timestamp, id_from_user
 from tautolog.worker.store.base import KEEP_IDS_SECONDS, IdsTaken
 from tautolog.worker.store.retrying import RetryingStore
 
@@ -60,17 +62,26 @@ class TimestampKeys(NamedTuple):
 
 
 class Identity(NamedTuple):
-    """The ids of a message, and their keys in the store. A redriven message can have two: from its header, and from `id=`."""
+    """The ids of a message, and their keys in the store.
+
+    A redriven message can have two: from its header, and from `id=`. A record that only a reset has given a key has no
+    `ids`. It needs no lease, because all its copies are in its own partition.
+    """
 
     ids: list[str]
     keys: list[str]
     timestamped: TimestampKeys | tuple[()] = ()
+    in_passes: PassKeys | None = None
 
     def is_among(self, finished: set[str]) -> bool:
         """Whether these ids and keys include those of a copy of the message."""
         if self.timestamped and self.timestamped.marker in finished:
-            return self.timestamped.exact in finished
-        return not finished.isdisjoint((*self.ids, *self.keys, *self.timestamped))
+            is_known = self.timestamped.exact in finished
+        else:
+            is_known = not finished.isdisjoint((*self.ids, *self.keys, *self.timestamped))
+            if self.in_passes and self.in_passes.newest in finished:  # it may have outlasted the plain key
+                return True
+        return self.in_passes.is_copy(finished, is_known_plainly=is_known) if self.in_passes else is_known
 
 
 @attrs.define
@@ -101,18 +112,12 @@ class Ids:
         self, found: Mapping[Message, Identity], messages: Sequence[Message], run: Callable[[Claim], Awaitable[None]]
     ) -> None:
         """Reserve the ids, and run the messages that are not finished. `found` is the result of `identify`."""
-        keys: dict[str, None] = {}
-        ids: list[str] = []
-        for identity in found.values():
-            for key in identity.keys:
-                keys[key] = None
-            ids += identity.ids
-            ids += identity.timestamped
+        keys = {key: None for identity in found.values() for key in identity.keys}
         while busy := self._try_to_reserve(keys):
             await busy.wait()
         try:
-            held = await self._lease(self._leases, keys) if self._leases else {}
-            seen = await self._store.seen([*keys, *ids], join=self._joins(keys))
+            held = await self._lease(self._leases, found.values()) if self._leases else {}
+            seen = await self._store.seen(_all_keys(found.values()), join=self._joins(keys))
             await run(_unfinished(found, messages, seen, held))
         finally:
             try:
@@ -138,12 +143,19 @@ class Ids:
     async def run_claiming(
         self, found: Mapping[Message, Identity], messages: Sequence[Message], run: Callable[[Claim], Awaitable[None]]
     ) -> None:
-        """For a store with `claims_ids`: `run` begins a transaction, which finds the finished ids. It needs no other call."""
+        """For a store with `claims_ids`: `run` begins a transaction, which finds the finished ids.
+
+        Only a record that a reset concerns needs another call, because more keys count for it than it saves.
+        """
         keys = dict.fromkeys(key for one in found.values() for key in one.keys)
         seen = set[str]()
         while busy := self._try_to_reserve(keys):
             await busy.wait()
         try:
+            if repeated := [
+                identity for identity in found.values() if identity.in_passes and identity.in_passes.counting
+            ]:
+                seen = await self._store.seen(_all_keys(repeated), join=self._joins(keys))
             while True:
                 try:
                     return await run(_unfinished(found, messages, seen, {}))
@@ -187,7 +199,9 @@ class Ids:
         ):
             await self._store.release(held)
 
-    async def _lease(self, leases: Leases, keys: Collection[str]) -> dict[str, int]:
+    async def _lease(self, leases: Leases, identities: Iterable[Identity]) -> dict[str, int]:
+        if not (keys := {key: None for identity in identities if identity.ids for key in identity.keys}):
+            return {}
         while len(held := await leases.take(keys, join=self._joins(keys))) < len(keys):
             await leases.release(keys)
             await asyncio.sleep(BUSY_SECONDS)
@@ -197,6 +211,18 @@ class Ids:
 def _copy(message: Message) -> str:
     """The owner of an id with the guarantee "transactional"."""
     return f"{message.partition}:{message.offset}"
+
+
+def _all_keys(identities: Iterable[Identity]) -> list[str]:
+    """What the store is asked about these messages."""
+    keys: list[str] = []
+    for identity in identities:
+        keys += identity.keys
+        keys += identity.ids
+        keys += identity.timestamped
+        if identity.in_passes:
+            keys += identity.in_passes.wanted
+    return keys
 
 
 def _unfinished(
@@ -211,6 +237,9 @@ def _unfinished(
                 if key not in seen:
                     seen.add(key)
                     new.append(key)
+            if one.in_passes and one.in_passes.newest not in seen:
+                seen.add(one.in_passes.newest)
+                new.append(one.in_passes.newest)
             message.token = held.get(one.keys[-1], message.token)
         left.append(message)
     return Claim(left, new, held)
@@ -240,6 +269,11 @@ def identify(partition: Assigned, messages: Sequence[Message]) -> dict[Message, 
             one = Identity([message.place], [key], timestamped)
         if one.ids:
             message.id = one.ids[0]
+        elif is_repeated(partition, message):
+            one.keys.append(key_of_copy(partition, message, message.place))
+        if one.keys:
+            if partition.passes.newest and id_from_user(message) is None:
+                one = one._replace(in_passes=pass_keys(partition, message, one.keys[0]))
             found[message] = one
     return found
 

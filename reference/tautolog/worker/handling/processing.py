@@ -29,6 +29,7 @@ from tautolog.worker.handling.effects import NotCommitted, PartlyCommitted, Revo
 from tautolog.worker.handling.halving import Part, Parts, Search, in_order, spare_calls_of
 from tautolog.worker.handling.ids import Ids, id_in_header, identify, key_of_copy
 from tautolog.worker.handling.outages import FloodAdvice
+from tautolog.worker.handling.repeats import is_repeated
 from tautolog.worker.handling.retries import FIRST_ATTEMPT, Pending
 from tautolog.worker.handling.steps import NotNow, Unfit, through
 from tautolog.worker.handling.times import DELIVER_AT, EXPIRES_AT, Times, first_timestamp, now_ms
@@ -517,6 +518,8 @@ def _may_have_ids(partition: Assigned, messages: Sequence[Message]) -> bool:
         for name, _ in message.headers:
             if name == ID_HEADER or (message.origin and partition.held):
                 return True
+        if is_repeated(partition, message):
+            return True
     return partition.subscription.id is not None
 
 

@@ -1,7 +1,8 @@
 """The interface of all stores. A store has the state that survives a worker and that the workers of a group share.
 
-A store belongs to one consumer group. It has the finished messages, the number of failed attempts of others, the leases, and the
-reports of the workers. The committed offset in Kafka decides where a group continues. `resume.py` compares the two.
+A store belongs to one consumer group. It has the finished messages, the number of failed attempts of others, the
+leases, the reports of the workers, and *facts*, which never change: its own id, and the group's resets. The committed
+offset in Kafka decides where a group continues. `resume.py` compares the two.
 
 Each call takes many messages, because a worker saves a few times a second, not for each message. Every call is atomic. If a process
 crashes between two calls, its unsaved messages are processed again.
@@ -248,6 +249,11 @@ class Known:
         begun = [*(offset for offset, count in self.attempts.items() if count), *self.dead, *self.notes]
         return max(self.finished[-1].stop if self.finished else 0, max(begun, default=-1) + 1)
 
+    @property
+    def has_progress(self) -> bool:
+        """Whether a worker has saved anything, if only that it has begun at offset 0 (`resume.py`)."""
+        return bool(self.finished or self.attempts or self.dead or self.notes)
+
     def below(self, end: int, epoch: int) -> Known:
         """The state of the offsets below `end`, which are valid in this epoch."""
         return Known(
@@ -446,6 +452,14 @@ class Store(ABC):
     @abstractmethod
     async def release(self, held: Mapping[str, int]) -> None:
         """Release the leases that still have these tokens."""
+
+    @abstractmethod
+    async def record(self, name: str, value: str) -> None:
+        """Keep a fact for ever, unless the store has one with this name. Both texts must be ASCII."""
+
+    @abstractmethod
+    async def facts(self, names: Collection[str]) -> dict[str, str]:
+        """Return the values of those facts that are recorded."""
 
     @abstractmethod
     async def report(self, status: WorkerStatus, seconds: float = 10.0) -> None:

@@ -34,6 +34,7 @@ class MemoryStore(Store):
         self._ids: dict[str, float] = {}
         self._leases: dict[str, _Lease] = {}
         self._token = 0
+        self._facts: dict[str, str] = {}
         self._reports: dict[str, tuple[float, WorkerStatus]] = {}
 
     async def open(self) -> None:
@@ -94,6 +95,12 @@ class MemoryStore(Store):
         for name, token in held.items():
             if name in self._leases and self._leases[name].token == token:
                 del self._leases[name]
+
+    async def record(self, name: str, value: str) -> None:
+        self._facts.setdefault(name, value)
+
+    async def facts(self, names: Collection[str]) -> dict[str, str]:
+        return {name: self._facts[name] for name in names if name in self._facts}
 
     async def report(self, status: WorkerStatus, seconds: float = 10.0) -> None:
         """Replace the last report of this worker."""

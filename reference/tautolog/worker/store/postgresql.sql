@@ -20,7 +20,7 @@ CREATE OR REPLACE FUNCTION tautolog_revision() RETURNS integer LANGUAGE sql AS '
 -- | tautolog_attempts | message that has failed, with its attempts and its note | when it is finished |
 -- | tautolog_ids | id of a message, as a hash | after 14 days |
 -- | tautolog_outbox | record that waits for the relay | when Kafka has acknowledged it |
--- | tautolog_leases | lease | at its release, or a day after it has expired |
+-- | tautolog_leases | lease, or fact | a lease at its release, or a day after it has expired |
 -- | tautolog_workers | running worker, with its latest report | a minute after it has expired |
 
 -- `unfinished` has the keys attempts:OFFSET, dead:OFFSET and notes:OFFSET. layout.py says which are in use.

@@ -6,19 +6,23 @@ recognises an offset that was reset on purpose:
 | committed offset in Kafka | the worker |
 |---|---|
 | from a worker | continues there, and skips messages that are finished in the store |
-| from an operator | deletes the partition's state in the store, and processes all messages from this offset on again, except those with a known id |
+| from an operator | deletes the partition's state in the store, and processes all messages from this offset on again, except those with a known `id=` |
 | none (it expired, or the group was deleted) | continues after the messages that are finished in the store |
 | from a worker, and the store is behind it | with `inbox`: continues at the offset of the store, because the store has lost effects |
 
-A store without finished offsets may be new, and then Kafka is right. With `inbox`, the worker warns, because the store
-may also have been emptied. To tell an older state from both, a worker with `inbox` that begins at offset 0 stores that
-this message has no failed attempt yet. A store that knows this message as unfinished has its offset at 0.
+A store without progress may be new, and then Kafka is right. But if a worker with `inbox` has made the commit, the
+store has been emptied, and the worker stops (`emptied_store`). It does not repeat the messages by itself, because the
+cause may be a wrong URL, and their records may be gone. To tell an older state from an empty one, a worker with `inbox`
+that begins at offset 0 stores that this message has no failed attempt yet. A store that knows this message as
+unfinished has its offset at 0.
 
 If the offset and the store disagree, the worker logs one sentence.
 """
 
 from __future__ import annotations
 
+import shlex
+from collections.abc import Mapping
 from typing import NamedTuple
 
 from tautolog.worker.store.base import Known
@@ -68,11 +72,24 @@ def start(
             below,
             message=f"the store has lost the effects of {name} from {below} to {committed - 1}: they are processed again",
         )
-    if inbox and below is None and committed:
-        return Start(
-            committed,
-            message=f"the store has no progress of {name}, but the group has committed offset {committed} and "
-            "continues there: if the store was emptied, the effects of earlier messages are lost; to make them again, "
-            "stop the workers, remove the later effects, and run `tautolog group reset`",
-        )
     return Start(committed)
+
+
+def emptied_store(group: str, committed: Mapping[tuple[str, int], int], *, inbox: bool) -> str:
+    """Say why a worker stops whose store knows nothing of these partitions and their offsets, and how to go on."""
+    names = ", ".join(f"{topic}-{number}" for topic, number in committed)
+    (topic, number), offset = next(iter(committed.items()))
+    reset = f"tautolog group reset {shlex.quote(group)} --topic {topic}"
+    accept = f"reset each partition to its committed offset, as in `{reset}:{number} --to {offset}`"
+    if inbox:
+        return (
+            f"the store has been emptied or replaced: it has no progress of {names}, so it lacks the effects of "
+            "messages that the group has committed. Check store=, or restore a backup of the store. Otherwise stop all "
+            f"workers, and either rebuild: remove the effects that are left, and run `{reset} --to earliest`; "
+            f"or accept the loss: {accept}"
+        )
+    return (
+        f"the default store, a file in the working directory, has no progress of {names}, so id= would not recognise "
+        "the messages that the group has processed. Give all workers one store= that outlasts them. "
+        f"To go on without the earlier ids, name any store=, or stop all workers and {accept}"
+    )

@@ -104,6 +104,14 @@ class RetryingStore:
         if not (join and await self._joined_release(held)):
             await self._repeat(partial(self._store.release, held))
 
+    async def record(self, name: str, value: str) -> None:
+        """Keep a fact for ever, unless the store has one with this name."""
+        await self._repeat(partial(self._store.record, name, value))
+
+    async def facts(self, names: Collection[str]) -> dict[str, str]:
+        """Return the values of those facts that are recorded."""
+        return await self._repeat(partial(self._store.facts, names))
+
     def transaction(self, progress: Progress, held: Mapping[str, int]) -> AbstractAsyncContextManager[Any]:
         """Begin a transaction. It is not repeated: call `wait` after `StoreUnavailable`."""
         return self._store.transaction(progress, held)

@@ -106,6 +106,8 @@ UNLOCK = "SELECT pg_advisory_unlock_all()"
 LEASE_LOST, WRITES_LOST, READ_ONLY, NO_CURSOR = "TL001", "TL002", "25006", "34000"
 PASSING = ("08", "40", "53", "57P", "58", READ_ONLY)
 """The SQLSTATEs that say nothing about the statement: connection, deadlock or serialisation, resources, shutdown, disk, standby."""
+FACT = "fact:"
+"""What the name of a fact begins with in `tautolog_leases`."""
 ID_IS_BUSY = ("40001", "40P01", "55P03")
 """The error codes that say, at the beginning of a transaction, that another transaction has added one of its ids, and
 is open or has just ended."""
@@ -429,6 +431,20 @@ class PostgresqlStore(Store):
         """)
         for name in held:
             self._committed.pop(name, None)
+
+    async def record(self, name: str, value: str) -> None:
+        """Reserve the name for its value for ever. A table of its own would need an administrator at the upgrade."""
+        row = f"{self._group}, {literal(stored(FACT + name))}, {literal(value)}, 'infinity'"
+        await self._rows(f"INSERT INTO {self._schema}.tautolog_leases VALUES ({row}) ON CONFLICT DO NOTHING")
+
+    async def facts(self, names: Collection[str]) -> dict[str, str]:
+        wanted = list(names)
+        rows = await self._rows(f"""
+            SELECT place, owner FROM {self._schema}.tautolog_leases
+            JOIN unnest({texts(FACT + name for name in wanted)}::text[]) WITH ORDINALITY AS wanted (name, place)
+            USING (name) WHERE grp = {self._group}
+        """)
+        return {wanted[int(place) - 1]: value for place, value in rows}
 
     async def report(self, status: WorkerStatus, seconds: float = 10.0) -> None:
         """Replace the row of this worker. A worker calls this regularly, so it also closes idle connections."""

@@ -1,6 +1,5 @@
 -- Add progress to what is known, unless a lease was lost: then change nothing and answer its name.
--- Otherwise return the number of writes of each partition in `progress.writes` before this one (writes.py),
--- or -1 if Redis has nothing of the partition.
+-- Otherwise return the number of writes of each partition in `progress.writes` before this one (writes.py).
 -- KEYS[1]: what the group's keys begin with. ARGV: the progress as JSON, and how many seconds ids are kept.
 -- Options in the progress: `tidies` drops the inline entries of finished offsets, `hold` keeps the records from the
 -- relays, and `counter` and `is_repeat` are described at the end.
@@ -11,16 +10,13 @@ for name, token in pairs(progress.held) do
   if string.match(holder, '^%d+') ~= string.format('%.0f', token) then return name end
 end
 
-local counts, reported, is_older = {}, {}, false
+local counts, is_older = {}, false
 for index, writes in ipairs(progress.writes or {}) do -- [partition, the number that Redis has acknowledged]
-  local count = tonumber(redis.call('GET', group .. 'writes:' .. writes[1]))
-  local is_emptied = not count and redis.call('EXISTS', group .. 'partition:' .. writes[1]) == 0
-  counts[index] = is_emptied and writes[2] or count or 0 -- with nothing to compare, the count continues
-  reported[index] = is_emptied and -1 or counts[index]
+  counts[index] = tonumber(redis.call('GET', group .. 'writes:' .. writes[1])) or 0
   is_older = is_older or counts[index] < writes[2]
 end
 -- A transaction names no lease. The commands of its handler are executed by now, so its progress must follow them.
-if is_older and next(progress.held) then return reported end
+if is_older and next(progress.held) then return counts end
 
 -- The records of a handler: [topic, text]. outbox.lua describes the keys.
 local added_records = progress.is_repeat and tonumber(redis.call('GET', progress.counter)) or 0
@@ -243,7 +239,7 @@ local function save()
       redis.call('SET', group .. 'writes:' .. writes[1], digits(counts[index] + 1))
     end
   end
-  return reported
+  return counts
 end
 
 if not progress.counter then return save() end

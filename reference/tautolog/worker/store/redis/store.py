@@ -48,7 +48,7 @@ from tautolog.worker.store.redis.errors import BROKEN, ELSEWHERE, PASSING, code_
 from tautolog.worker.store.redis.outbox import RedisOutbox, member
 from tautolog.worker.store.redis.primary import primary_of
 from tautolog.worker.store.redis.scripts import EXCHANGE, LEASE, OUTBOX, RELEASE, RESERVE, SAVE, SEEN
-from tautolog.worker.store.redis.writes import EMPTIED, Writes
+from tautolog.worker.store.redis.writes import Writes
 
 log = logging.getLogger("tautolog.worker")
 
@@ -316,6 +316,17 @@ class RedisStore(Store):
             if self._held[name] == held[name]:
                 del self._held[name]
 
+    async def record(self, name: str, value: str) -> None:
+        async with self._server() as client:
+            await client.hsetnx(self._key("facts"), name, value)
+
+    async def facts(self, names: Collection[str]) -> dict[str, str]:
+        if not names:
+            return {}
+        async with self._server() as client:
+            values = await client.hmget(self._key("facts"), list(names))
+        return {name: str(value) for name, value in zip(names, values, strict=True) if value is not None}
+
     async def report(self, status: WorkerStatus, seconds: float = 10.0) -> None:
         """Write the report to a key that expires, and add the worker's name to a set."""
         async with self._server() as client, client.pipeline() as pipe:
@@ -370,9 +381,6 @@ class RedisStore(Store):
 
     def _compare(self, expected: Mapping[str, int], counts: list[int], progress: Progress) -> list[str]:
         """Note the response of `save.lua` to this progress. Return the partitions whose writes Redis has lost."""
-        emptied = {name for name, count in zip(expected, counts, strict=True) if count == EMPTIED}
-        self._note_emptied(expected, emptied)
-        counts = [expected[name] if name in emptied else count for name, count in zip(expected, counts, strict=True)]
         older = [name for name, count in zip(expected, counts, strict=True) if count < expected[name]]
         written = set(map(str, progress.partitions()))
         for name, count in zip(expected, counts, strict=True):
@@ -386,23 +394,9 @@ class RedisStore(Store):
                 writes.see(count)
         return older
 
-    def _note_emptied(self, compared: Iterable[str], emptied: Collection[str]) -> None:
-        names = chain(self._held, emptied)  # one line for all partitions
-        if emptied and not any(self._writes[name].is_emptied for name in names if name in self._writes):
-            log.error(
-                "%s has been emptied, as by a restart without persistence or by FLUSHALL: the earlier writes of "
-                "handlers are lost, and the worker does not repeat them. To get them back, stop the workers, "
-                "and restore a backup of Redis, or empty it again and run `tautolog group reset` for the group %s; "
-                "set appendonly yes",
-                self._name,
-                self.group,
-            )
-        for name in compared:
-            self._writes[name].is_emptied = name in emptied
-
     def has_lost(self, partition: Partition) -> bool:
         writes = self._writes.get(str(partition))
-        return writes is not None and (writes.is_lost or writes.is_emptied)
+        return writes is not None and writes.is_lost
 
     def _distrust(self) -> None:
         """Treat the server as a new primary at the next call."""

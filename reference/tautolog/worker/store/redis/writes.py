@@ -1,4 +1,4 @@
-"""Notices that Redis has returned to an older state: a snapshot, or a replica that was behind, at the same address.
+"""Notices that Redis has returned at the same address with less: a snapshot, a lagging replica, or nothing.
 
 With "inbox", such a state lacks the writes of handlers, but it may still have the worker's lease. The worker would go
 on, and its next save would call the lost messages finished. A broken connection is no sign of this: a clean restart
@@ -15,14 +15,9 @@ Opening a partition counts as a write, so the comparison also covers what earlie
 
 from __future__ import annotations
 
-EMPTIED = -1
-"""In the place of a count: Redis has nothing of the partition. Nothing says what to repeat, so the work goes on."""
-
 
 class Writes:
     """The writes of one partition that Redis must have. `is_lost` is set once it has had fewer.
-
-    `is_emptied` is set while it has none.
 
     Responses arrive in any order, and some never do:
 
@@ -43,7 +38,6 @@ class Writes:
 
     def __init__(self, count: int) -> None:
         self.is_lost = False
-        self.is_emptied = False
         self._highest = count
         self._acknowledged = count
 

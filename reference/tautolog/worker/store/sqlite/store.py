@@ -53,6 +53,7 @@ CREATE TABLE IF NOT EXISTS tautolog_ids (run INTEGER PRIMARY KEY AUTOINCREMENT, 
 CREATE TABLE IF NOT EXISTS tautolog_leases (
     token INTEGER PRIMARY KEY AUTOINCREMENT, grp TEXT, name TEXT, owner TEXT, expires REAL, UNIQUE (grp, name)
 );
+CREATE TABLE IF NOT EXISTS tautolog_facts (grp TEXT, name TEXT, value TEXT, PRIMARY KEY (grp, name));
 """
 NOTES = """
 CREATE TABLE IF NOT EXISTS tautolog_notes (
@@ -214,6 +215,13 @@ class SqliteStore(Store):
                 self._sql("DELETE FROM tautolog_leases WHERE grp = ? AND token = ?", token)
 
         await self._do(delete)
+
+    async def record(self, name: str, value: str) -> None:
+        await self._do(lambda: self._sql("INSERT OR IGNORE INTO tautolog_facts VALUES (?, ?, ?)", name, value))
+
+    async def facts(self, names: Collection[str]) -> dict[str, str]:
+        query = "SELECT name, value FROM tautolog_facts WHERE grp = ? AND name = ?"
+        return await self._do(lambda: dict(row for name in names for row in self._sql(query, name)), "DEFERRED")
 
     async def report(self, status: WorkerStatus, seconds: float = 10.0) -> None:
         await self._in_thread(lambda: self._reports.write(status, self._clock(), seconds))

@@ -1,0 +1,112 @@
+"""Decides which ids count for a record after a reset of its group (`store/passes.py`).
+
+| the record | is skipped if its id is from |
+|---|---|
+| any other than those below | any pass |
+| was taken back by a reset | that pass, or a later one |
+| the redriven copy of a dead letter | the pass that the letter names, or a later one |
+
+With "inbox", a partial reset must not double an effect that has stayed. The store knows where an id has had *no*
+effect, which is rare and so costs little: it gets a *mark* for each record that is skipped or becomes a dead letter.
+When a partial reset takes such a record back, a skipped one is skipped again, and a failed one keeps its earlier pass.
+A delayed message needs no mark, because all its copies have one offset.
+
+Two rare records keep a wrong mark. If Redis has executed only some commands of a handler, the record counts as failed,
+but its id is saved, so only a reset of all partitions to their start repeats it. And a duplicate that expires or cannot
+be decoded becomes a dead letter before its id is looked up, so its redrive can double an effect that has stayed.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import NamedTuple
+
+from tautolog.worker.group.assigned import Assigned
+from tautolog.worker.handling.dead_letters import PASS_HEADER, REDRIVEN_HEADER
+from tautolog.worker.message import Message, fetched_headers, id_from_user
+
+SKIPPED, FAILED = "skipped", "failed"
+
+
+class PassKeys(NamedTuple):
+    """What the store is asked about a message whose topic has had a reset.
+
+    Attributes:
+        newest: The key with the newest pass, which is saved with the effect.
+        counting: The keys that prove an effect, or None if the plain ones do.
+        skipped, failed: The marks that the record may have from before a partial reset.
+        counting_if_failed: In the place of `counting`, with the second mark.
+
+    """
+
+    newest: str
+    counting: list[str] | None
+    skipped: str | None = None
+    failed: str | None = None
+    counting_if_failed: list[str] | None = None
+
+    @property
+    def wanted(self) -> list[str]:
+        """All that must be looked up."""
+        marks = filter(None, (self.skipped, self.failed))
+        return [self.newest, *(self.counting or ()), *marks, *(self.counting_if_failed or ())]
+
+    def is_copy(self, known: set[str], *, is_known_plainly: bool) -> bool:
+        """Whether the handler must not get the message, if the store knows these keys."""
+        if self.skipped in known:
+            return True
+        counting = self.counting_if_failed if self.failed in known else self.counting
+        return is_known_plainly if counting is None else not known.isdisjoint(counting)
+
+
+def pass_keys(partition: Assigned, message: Message, key: str) -> PassKeys | None:
+    """For a message with this automatic key. Return None if its plain keys suffice."""
+    passes = partition.passes
+    history = passes.history(message.partition, message.original_offset)
+    headers = dict(fetched_headers(message))
+    if not (history.current or passes.is_recent or REDRIVEN_HEADER in headers):
+        return None
+    of_letter = _pass_of_letter(partition, message)
+
+    def since(number: int) -> list[str] | None:
+        if first := max(number, of_letter):
+            return [f"{key} in {passes.name(later)}" for later in range(first, passes.newest + 1)]
+        return None
+
+    newest = f"{key} in {passes.name(passes.newest)}"
+    if history.previous is None or message.origin:
+        return PassKeys(newest, since(history.current))
+    skipped = _mark(SKIPPED, partition, message, history.previous)
+    failed = _mark(FAILED, partition, message, history.previous)
+    return PassKeys(newest, since(history.current), skipped, failed, since(history.previous))
+
+
+def is_repeated(partition: Assigned, message: Message) -> bool:
+    """Whether a reset has taken this record back, and it needs an id: a dead letter of it may have been redriven."""
+    passes = partition.passes
+    if not (passes.newest and partition.is_exact):
+        return False
+    return passes.history(message.partition, message.original_offset).current > 0
+
+
+def pass_for_letter(partition: Assigned, message: Message) -> str:
+    """The name of the pass from which on the message has had no effect, or the empty text."""
+    history = partition.passes.history(message.partition, message.original_offset)
+    return partition.passes.name(max(history.current, _pass_of_letter(partition, message)))
+
+
+def mark_without_effect(why: str, partition: Assigned, messages: Iterable[Message]) -> None:
+    """Add marks to the save that finishes these records. An id from `id=` needs none, because it always counts."""
+    for message in messages:
+        if partition.is_exact and not message.origin and id_from_user(message) is None:
+            history = partition.passes.history(message.partition, message.offset)
+            partition.unsaved.ids.append(_mark(why, partition, message, history.current))
+
+
+def _pass_of_letter(partition: Assigned, message: Message) -> int:
+    name = dict(fetched_headers(message)).get(PASS_HEADER) or b""
+    return partition.passes.number(name.decode(errors="replace"))
+
+
+def _mark(why: str, partition: Assigned, message: Message, number: int) -> str:
+    return f"{why} {partition.log}:{message.offset} in {partition.passes.name(number)}"
