@@ -57,6 +57,7 @@ def sender(
     cluster: Cluster,
     *,
     acks: int = ALL,
+    is_idempotent: bool = True,
     codec: Codec = Codec.uncompressed,
     on_acknowledged: OnAcknowledged | None = None,
     on_created: Callable[[str, int], None] | None = None,
@@ -68,7 +69,7 @@ def sender(
     settings = SendSettings(
         acks=acks,
         codec=codec,
-        is_idempotent=cluster.use("enable.idempotence", default=True) and acks != 0,
+        is_idempotent=is_idempotent and acks != 0,
         batch_bytes=cluster.use("batch.size", BATCH_BYTES),
         request_bytes=cluster.use("max.request.size", REQUEST_BYTES),
         linger=cluster.use("linger.ms", 5) / 1000,
@@ -114,7 +115,7 @@ class _Partition:
             failures[self.queue.topic] = error
 
 
-class _Topic:
+class _OpenTopic:
     """The partitions of a topic, as of one lookup of its `leaders`."""
 
     def __init__(self, leaders: list[int], partitions: list[_Partition]) -> None:
@@ -148,7 +149,7 @@ class Sender:
         self._settings = settings
         self._on_acknowledged = on_acknowledged
         self._on_created = on_created
-        self._topics: dict[str, _Topic] = {}
+        self._topics: dict[str, _OpenTopic] = {}
         self._window_bytes = 0
         self._link = Link(cluster, CHANGE_MS)
         self._deliverer = Deliverer(self._link, settings)
@@ -235,7 +236,7 @@ class Sender:
         """Only a key needs it, so a partitioner that we do not have stops no other record."""
         return partitioners.configured(self.cluster.config)
 
-    def _current(self, name: str, earlier: _Topic | None) -> _Topic:
+    def _current(self, name: str, earlier: _OpenTopic | None) -> _OpenTopic:
         """Return a topic with its latest leaders, and with the partitions that it has gained."""
         is_created = False
         if earlier is None:
@@ -247,7 +248,7 @@ class Sender:
         partitions = [] if earlier is None else earlier.partitions
         for number in range(len(partitions), len(leaders)):
             partitions.append(_Partition(self, PartitionQueue(name, number, self._settings.batch_bytes)))
-        return _Topic(leaders, partitions)
+        return _OpenTopic(leaders, partitions)
 
     def _run(self) -> None:
         try:

@@ -66,7 +66,7 @@ WORKS = {
     "bugs": 0,
 }
 OPTIONS = (
-    "record --chaos kill",
+    "record --chaos kill --out chaos.jsonl",
     "work app:worker --scale 2",
     "restore {name} --remote-storage file:///missing",
     "bugs KAFKA_17796_READ_FENCES",

@@ -56,7 +56,8 @@ def test_kills_leader_changes_and_lost_responses_lose_and_double_nothing(world):
     def note(number, partition, offset):
         acknowledged.append((partition, offset, number))
 
-    with sending.sender(client(kafka), on_acknowledged=note) as sender:
+    of_application = {"enable.idempotence": "false", "retries": "0"}  # a redrive or a restore must not obey these
+    with sending.sender(client(kafka, **of_application), on_acknowledged=note) as sender:
         unsent = iter(range(10_000))
 
         def send_for(seconds):

@@ -12,6 +12,7 @@ import click
 
 from tautolog.cli import option_types, printing, saved_files
 from tautolog.cli.errors import Usage, abandon_output
+from tautolog.history.file import HISTORY
 from tautolog_files.outputs import MARKUP
 
 if TYPE_CHECKING:
@@ -186,9 +187,9 @@ def _usage(error: OSError | ValueError, file: Path) -> Usage:
     from tautolog_checkers.history.problems import HistoryError
 
     if isinstance(error, HistoryError):
-        return Usage(f"{error}{saved_files.advice(file, saved_files.HISTORY)}")
+        return Usage(f"{error}{saved_files.advice(file, HISTORY)}")
     if isinstance(error, CheckError):
-        return Usage(f"{file}: {error}{saved_files.advice(file, saved_files.HISTORY)}")
+        return Usage(f"{file}: {error}{saved_files.advice(file, HISTORY)}")
     if isinstance(error, OSError):
         return Usage(f"{error.filename or file}: {os.strerror(error.errno or 0)}")
     raise error

@@ -88,7 +88,10 @@ def produce(
         outgoing = (record._replace(headers=[*record.headers, *shared]) for record in outgoing)
     if partition is not None:
         outgoing = (record._replace(partition=partition) for record in outgoing)
-    with sending.sender(cluster, acks=ACKS[acks], codec=codec, on_created=_report_creation) as sender:
+    is_idempotent = cluster.use("enable.idempotence", default=True)
+    with sending.sender(
+        cluster, acks=ACKS[acks], is_idempotent=is_idempotent, codec=codec, on_created=_report_creation
+    ) as sender:
         try:
             try:
                 for record in outgoing:
