@@ -10,7 +10,8 @@ PACKAGE = ROOT / "reference" / "tautolog"
 REMOVES = re.compile(
     r"(?:storage|system)\.(?:remove|truncate|overwrite|rename|replace|unlink|ftruncate)\b"
     r"|(?:log|partition|truncation|repair|swaps)\.(?:truncate|discard|overwrite|swapping\w*)\b"
-    r"|\.(?:restart_at|delete_before|deleting_expired|retaining|drop_segments_below_start|\w+_last_segment|unlink)\b"
+    r"|\.(?:restart_at|restart_ahead|delete_before|deleting_expired|retaining|drop_segments_below_start)\b"
+    r"|\.(?:\w+_last_segment|unlink)\b"
     r"|(?:store|folders|deleter)\.delete\b|(?:segment|folder)\.remove\b|\btruncate_and_set_aside\(|\bdelete_async\b|\brmtree\b"
 )
 

@@ -18,7 +18,8 @@ Retention and compaction:
 * the controller's confirmation: `core/partition/storage/permits.py`, `core/confirmed_metadata.py`
 * old segments: `core/partition/storage/maintenance.py`, `core/log/retention/start_offset.py`
 * a follower's log that ends before its leader's start, or whose epochs prove that it has deleted other records than
-  the leader's, once `TruncationGuard` agrees: `core/partition/follower/restarts.py`
+  the leader's, once `TruncationGuard` agrees: `core/partition/follower/restarts.py`,
+  `core/log/truncation/restart.py`
 * a follower's records below its leader's log start offset: `core/partition/follower/fetcher.py`,
   `core/partition/losses/truncation_guard.py`
 * a new leader's records below another replica's log start offset, if an election by the logs has shown, by their leader
@@ -41,7 +42,7 @@ After a failure:
   the records are set aside: `core/partition/losses/truncation_guard.py`, `core/partition/losses/set_aside_truncation.py`,
   `core/log/truncation/tail.py`, `core/log/segments/local.py`
 * a follower's whole compacted log, if it must truncate committed records, because compaction may have removed the values before them. Its
-  files are set aside, and it copies the leader's log: `core/log/log.py`, `core/log/truncation/full.py`
+  files are set aside, and it copies the leader's log: `core/log/log.py`, `core/log/truncation/discard.py`
 * a follower's records that differ from its leader's after a recovery, although their epochs are the same. They are set
   aside: `core/repair/comparing.py`
 * corrupt bytes, when another replica has sent the same batches intact: `core/repair/overwriting.py`, `core/log/corruption/repair.py`

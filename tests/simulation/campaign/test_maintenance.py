@@ -12,7 +12,7 @@ from support.sizes import seeds, size
 from tautolog.campaign.profiles import PROFILES
 from tautolog.core.log.log import Log
 from tautolog.core.log.segments.local import LocalLog
-from tautolog.core.log.truncation.full import FullTruncation
+from tautolog.core.log.truncation.restart import LogRestarts
 from tautolog.core.quorum.log import MetadataLog
 
 
@@ -21,7 +21,7 @@ def test_runs_hold_and_do_each_kind_of_maintenance(monkeypatch):
     spies = {}
     for owner, name in [
         (Log, "abandon"),
-        (FullTruncation, "restart_at"),
+        (LogRestarts, "restart_ahead"),
         (LocalLog, "replace_segments"),
         (MetadataLog, "install"),
     ]:

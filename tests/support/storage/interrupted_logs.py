@@ -38,7 +38,7 @@ def recover(tried, folder=FOLDER):
 
 
 def _restart_at(offset):
-    return lambda tried: tried.log.full_truncation.restart_at(offset, lambda: None, start_epoch=1)
+    return lambda tried: tried.log.restarts.restart_at(offset, lambda: None, start_epoch=1)
 
 
 def _expire_and_restart(tried):

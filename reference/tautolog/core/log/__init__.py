@@ -33,7 +33,7 @@ were created before it, and none knows `Log`. Read them in this order:
 | `reads.py` | `reader` | fetches, replays, searches by timestamp |
 | `checkpoints/` | `checkpoints`, `manifest_entry` | what a recovery may trust, and what it must find |
 | `recovery/` | | a start |
-| `truncation/` | `tail_truncation`, `full_truncation` | removing records at the end |
+| `truncation/` | `tail_truncation`, `restarts`, `discards` | removing records at the end |
 | `retention/` | `retention` | removing records at the start |
 | `compaction/` | `compaction`, `swaps` | removing records in the middle |
 | `corruption/` | `integrity`, `recent`, `derived`, `repair` | wrong or missing bytes; skip these parts at first |

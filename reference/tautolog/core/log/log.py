@@ -27,8 +27,9 @@ from tautolog.core.log.retention.deletion import SegmentDeletions
 from tautolog.core.log.retention.start_offset import Retention
 from tautolog.core.log.segments.local import LocalLog
 from tautolog.core.log.segments.segment import Report
-from tautolog.core.log.truncation.full import FullTruncation
+from tautolog.core.log.truncation.discard import Discards
 from tautolog.core.log.truncation.marker import TruncationMarker
+from tautolog.core.log.truncation.restart import LogRestarts
 from tautolog.core.log.truncation.tail import TailTruncation
 from tautolog.core.log.watch import Watch
 from tautolog.core.runtime.disk_reads import DiskReads
@@ -74,7 +75,8 @@ class Log:
         deletions, marker = SegmentDeletions(local, work.start), TruncationMarker(local)
         self.retention = Retention(local, integrity, checkpoints, compaction, deletions)
         self.tail_truncation = tail = TailTruncation(local, integrity, recent, checkpoints, entry, compaction, marker)
-        self.full_truncation = FullTruncation(local, integrity, checkpoints, entry, deletions, marker, tail)
+        self.discards = discards = Discards(local, checkpoints, entry, deletions, marker, tail)
+        self.restarts = LogRestarts(local, integrity, checkpoints, entry, deletions, marker, tail, discards)
         self.derived = derived = DerivedState(local, integrity, self.reader, checkpoints)
         self.repair = LogRepair(local, checkpoints, compaction, derived)
         self.lost_snapshots = LostSnapshots(local)
@@ -161,7 +163,7 @@ class Log:
         """
         local, work = self.local, self._work
         if local.active is None:
-            self.full_truncation.check_finished()
+            self.discards.check_finished()
         local.append(data, batches, now)
         if self.recent.period != local.watch.period:  # fetches skip the checksums of recent appends
             self.recent.begin_period(batches[0].base_offset)
@@ -175,17 +177,17 @@ class Log:
             work.exceeded()
 
     def truncate(self, offset: int, then: Action | None = None, *, into: str | None = None) -> None:
-        """Remove the batch that contains `offset`, and all later ones. A compacted log may lose more (`FullTruncation.target_offset`).
+        """Remove the batch that contains `offset`, and all later ones. A compacted log may lose more (`Discards`).
 
         The caller must not append until `then` is called, or a power cut could mix old and new records. With `into`, whole segments
         move to that folder instead of being deleted.
         """
-        full = self.full_truncation
-        offset = full.target_offset(offset)
-        if full.is_needed(offset):
-            full.begin(into)
-        if full.in_progress:
-            full.resume(then)
+        discards = self.discards
+        offset = discards.target_offset(offset)
+        if discards.is_needed(offset):
+            discards.begin(into)
+        if discards.in_progress:
+            discards.resume(then)
         else:
             self.tail_truncation.truncate(offset, then, into)
 
@@ -220,7 +222,7 @@ class Log:
             self.integrity.check_invariants()
             self.compaction.check_invariants()
             self.retention.check_invariants()
-            self.full_truncation.check_invariants()
+            self.discards.check_invariants()
 
 
 def local_log_of(part: object) -> LocalLog | None:

@@ -616,7 +616,7 @@ class Partition:
             log.retention.delete_before(log.end_offset)
             then()
         else:
-            log.full_truncation.restart_at(log.end_offset, partial(self._truncated, then))
+            log.restarts.restart_at(log.end_offset, partial(self._truncated, then))
             self.truncating = True
 
     def _truncated(self, then: Action) -> None:

@@ -125,7 +125,7 @@ class MetadataLog:
         if self._log.end_offset < snapshot.offset or (last is not None and last.leader_epoch != snapshot.epoch):
             # A crash has interrupted `install`: the log is still the old one.
             self._log.truncate(snapshot.offset)
-            self._log.full_truncation.restart_at(snapshot.offset)
+            self._log.restarts.restart_ahead(snapshot.offset)
         if self._log.start_offset > snapshot.offset:
             raise UnreadableMetadataError(
                 f"{METADATA_FOLDER}: the log begins at {self._log.start_offset}, its snapshot ends at {snapshot.offset}"
@@ -316,7 +316,7 @@ class MetadataLog:
         self._runtime.storage.replace(snapshot.path, data)
 
         def durable() -> None:
-            self._log.full_truncation.restart_at(snapshot.offset)
+            self._log.restarts.restart_ahead(snapshot.offset)
             self.voters.truncate(0)
             self._epochs = {start.epoch: start for start in content.epochs}
             if content.voters is not None:

@@ -216,10 +216,10 @@ class Restarts:
             if log.end_offset > log.start_offset:
                 raise StorageError("its log was not truncated")
         if states.producers:
-            log.full_truncation.prepare_restart(offset, states)
+            log.restarts.prepare(offset, states)
             yield from self._syncing(task)
         start_epoch = partition.remote.epoch_at(offset - 1)
-        restart = partial(log.full_truncation.restart_at, offset, producers=states, start_epoch=start_epoch)
+        restart = partial(log.restarts.restart_at, offset, producers=states, start_epoch=start_epoch)
         yield from called_back(task, restart)
         self.done += 1
         text = f"{log.folder} continues at offset {offset}, after its remote segments; its log ended at {old_end}"

@@ -69,7 +69,7 @@ def _epochs(log: Log, start_offset: int) -> object:
 _RULES: Final = Rules(
     volatile={
         Log: (
-            *("reader", "swaps", "tail_truncation", "full_truncation"),  # caches, and work under way
+            *("reader", "swaps", "tail_truncation", "restarts", "discards"),  # caches, and work under way
             "retention",  # a recovery removes the deleted files, and a new process warns again
             "compaction",  # a start forgets `purged_to`, which only keeps tombstones for longer
             *("checkpoints", *probes.recovery_work_fields),  # where the next recovery begins; see `logs`

@@ -149,7 +149,7 @@ class OwnedLog:
         if self.cutting:
             self.sync()
             return
-        if self.log.full_truncation.in_progress and self.disk.refusals:  # the disk has stopped the removal of its files
+        if self.log.discards.in_progress and self.disk.refusals:  # the disk has stopped the removal of its files
             end, self.cutting = self.log.end_offset, True
             self.log.truncate(end, partial(self.truncated, self.log, end, self.disk.refusals))
             return
@@ -256,7 +256,7 @@ class OwnedLog:
         offset = end = draws.pick(ends)
         if (cut := self.stored.at(end)) is not None:
             offset = draws.between(end, cut.end - 1)
-        end = min(end, log.full_truncation.target_offset(offset))
+        end = min(end, log.discards.target_offset(offset))
         assert end >= lowest, f"a truncation to offset {offset} gives up the committed offset {end}"
         draws.detail(f"to offset {offset}" + " after an unclean election" * unclean)
         self.cutting = True
@@ -302,9 +302,10 @@ class OwnedLog:
         draws.detail(f"offset {offset}")
         waits, had_files = offset <= log.end_offset, bool(log.segments)
         with self.disk.attempt("replace"), suppress(StillThere):
-            log.full_truncation.restart_at(
-                offset, partial(self.truncated, self.log, offset, self.disk.refusals) if waits else None
-            )
+            if waits:
+                log.restarts.restart_at(offset, partial(self.truncated, self.log, offset, self.disk.refusals))
+            else:
+                log.restarts.restart_ahead(offset)
             self.cutting = waits
             self.histories.append(History(offset, offset))
             self.truncating_from = max(self.truncating_from, self.losses.committed)

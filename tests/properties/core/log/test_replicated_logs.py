@@ -94,7 +94,7 @@ class Replicated(RuleBasedStateMachine):
         begin = theirs.start_offset if first is None else min(first.base_offset, theirs.start_offset)
         if own.end_offset < begin or (own.end_offset == theirs.start_offset > begin and own.size_bytes == 0):
             follower.free = False
-            own.full_truncation.restart_at(
+            own.restarts.restart_at(
                 begin, follower.truncated
             )  # deleted records may be in the same batch as the first kept one
             return

@@ -77,7 +77,7 @@ class TestTruncation:
         tried, _ = with_producer(1)
         tried.checkpoint()
         tried.disk.fail("remove", "*.snapshot")
-        tried.log.full_truncation.restart_at(1, lambda: None)
+        tried.log.restarts.restart_at(1, lambda: None)
         tried.settle()
         tried.append(b"v", producer_id=8, producer_epoch=0, base_sequence=0)
         tried.truncate(1)
@@ -102,7 +102,7 @@ class TestRecovery:
         tried = TryLog()
         tried.append(b"v", epoch=5)
         tried.checkpoint()
-        tried.log.full_truncation.restart_at(4)
+        tried.log.restarts.restart_ahead(4)
         tried.append(b"v", epoch=3)
         assert tried.reopen().epochs.entries == [(3, 4)]
 

@@ -350,7 +350,7 @@ class TestRestart:
         tried = grown()
         tried.checkpoint()
         called = []
-        tried.log.full_truncation.restart_at(50, lambda: called.append(tried.names(".log")))
+        tried.log.restarts.restart_at(50, lambda: called.append(tried.names(".log")))
         assert (tried.log.start_offset, tried.log.end_offset, tried.log.size_bytes) == (50, 50, 0)
         assert (tried.log.epochs.entries, tried.log.producers.producers, called) == ([], {}, [])
         tried.settle()
@@ -367,7 +367,7 @@ class TestRestart:
         tried = grown()
         tried.checkpoint()
         old = everything(tried.log)
-        tried.log.full_truncation.restart_at(50)
+        tried.log.restarts.restart_ahead(50)
         if seed % 2:
             tried.append(b"new")  # behind the old end: it need not wait
         if seed % 4 > 1:

@@ -267,7 +267,7 @@ def test_crashes_and_truncations_are_never_a_loss(seed, policy):
         elif step == 17:
             cut(log.truncate, offset)
         elif step == 18 and not chance.below(4):
-            cut(log.full_truncation.restart_at, max(log.start_offset - 3, 0) if chance.below(2) else log.end_offset + 3)
+            cut(log.restarts.restart_at, max(log.start_offset - 3, 0) if chance.below(2) else log.end_offset + 3)
 
 
 def test_loss_outlives_each_damaged_line():

@@ -89,10 +89,10 @@ def test_empty_log_goes_back_only_when_its_old_segments_are_gone():
     tried = TryLog(segment_bytes=100)
     tried.fill(6)
     tried.checkpoint()
-    tried.log.full_truncation.restart_at(9)
+    tried.log.restarts.restart_ahead(9)
     for _ in range(2):
         with suppress(StillThere):
-            tried.log.full_truncation.restart_at(4, lambda: None)
+            tried.log.restarts.restart_at(4, lambda: None)
         for seed in OUTCOMES:
             log = after_power_cut(tried, seed).log
             assert (log.start_offset, log.end_offset) in {(0, 6), (9, 9), (4, 4)}
@@ -106,7 +106,7 @@ def test_deleted_record_does_not_return_if_its_empty_log_goes_back():
     tried.checkpoint()
     tried.delete_before(3)
     with suppress(StillThere):
-        tried.log.full_truncation.restart_at(2, lambda: None)
+        tried.log.restarts.restart_at(2, lambda: None)
     log = tried.reopen()
     assert log.start_offset == log.end_offset
 

@@ -6,7 +6,7 @@ import pytest
 
 from support.clusters.one_partition import OTHER, World, without_start_epochs
 from support.sizes import sweep
-from tautolog.core.log.truncation.full import FullTruncation
+from tautolog.core.log.truncation.restart import LogRestarts
 from tautolog.core.partition.leader.start_holds import LONGEST_HOLD_MS
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.records.control import ControlType, EndMarker
@@ -395,13 +395,13 @@ def test_many_producers_arrive_in_slices():
 
 
 def test_producers_are_durable_before_the_log_restarts(monkeypatch):
-    world, restart_at, durable = without_follower(synced=False), FullTruncation.restart_at, []
+    world, restart_ahead, durable = without_follower(synced=False), LogRestarts.restart_ahead, []
 
     def restarting(*arguments):
         durable.extend(world.processes[2].disk.files(durable=True))
-        restart_at(*arguments)
+        restart_ahead(*arguments)
 
-    monkeypatch.setattr(FullTruncation, "restart_at", restarting)
+    monkeypatch.setattr(LogRestarts, "restart_ahead", restarting)
     append(world, 0)
     assert not world.delete(2)
     world.restart(2)

@@ -64,8 +64,8 @@ class Checkpoint(NamedTuple):
     cleaned_to: int = 0
     """The first offset that the cleaner has not processed."""
     discarded_to: int = 0
-    """If not 0, the log is empty, and all segment files must go (`truncation/full.py`). The value is the offset at which these
-    files ended."""
+    """If not 0, the log is empty, and all segment files must go (`truncation/discard.py`). The value is the offset at
+    which these files ended."""
     segments: tuple[int, ...] = ()
     """The base offsets of the segments up to `segment` (`listing`). A checkpoint from before data version 5 has none."""
     sizes: tuple[int, ...] = ()

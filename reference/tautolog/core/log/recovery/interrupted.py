@@ -76,7 +76,7 @@ def complete_truncation(folder: LogFolder) -> None:
 
 
 def _complete_full_truncation(folder: LogFolder) -> None:
-    """Remove all segments, and then the announcement `discarded_to`, each after a sync (`truncation/full.py`)."""
+    """Remove all segments, and then the announcement `discarded_to`, each after a sync (`truncation/discard.py`)."""
     storage, checkpoint = folder.storage, folder.checkpoint
     folder.report("info", f"{folder.path}: completing an interrupted truncation to offset {checkpoint.start_offset}")
     storage.append(f"{folder.path}/{marker.FILE}", b"")  # this process may be killed before its last sync, too

@@ -8,5 +8,5 @@ Begin at `Log.truncate`, and read in this order:
 
 1. `tail`: the ordinary truncation.
 2. `marker`: keeps the invariant if the process is killed before the sync.
-3. `full`: truncations that leave no record.
+3. `restart` and `discard`: truncations that leave no record. `full` has the step that they share.
 """

@@ -85,7 +85,7 @@ class LogRestart:
         yield from producers.encoding()
         if producers.producers and self._is_wanted():
             self._check_log()
-            self._log.full_truncation.prepare_restart(self._offset, producers)
+            self._log.restarts.prepare(self._offset, producers)
             self._runtime.sync_folder(self._log.folder, partial(self._run, self._restarting(producers)))
             yield 2 * FILE
         else:
@@ -93,18 +93,18 @@ class LogRestart:
 
     def _restarting(self, producers: ProducerStates) -> Work:
         self._check_log()
-        full_truncation = self._log.full_truncation
+        restarts = self._log.restarts
         if not self._is_wanted():
             with suppress(StorageError):
-                full_truncation.cancel_restart(self._offset)
+                restarts.cancel(self._offset)
             self._end()
             return
         require(not self._partition.leads, "a leader never truncates its log", self._partition)
         if self._offset > self._log.end_offset:  # no offset is reused, so an append need not wait for a sync
-            full_truncation.restart_at(self._offset, None, producers, self._start_epoch)
+            restarts.restart_ahead(self._offset, producers, self._start_epoch)
             self._end()
         else:
-            full_truncation.restart_at(self._offset, self._end, producers, self._start_epoch)
+            restarts.restart_at(self._offset, self._end, producers, self._start_epoch)
         yield 3 * FILE
 
     def _check_log(self) -> None:

@@ -103,9 +103,7 @@ class FormerReplicas:
         """Decide about a folder, even if that was done before. `log` is its log, which the caller has abandoned."""
         if log is not None or folder not in self.folders:
             # The recovery of a half emptied log sets its records aside.
-            self.folders[folder] = (
-                None if log is None or log.full_truncation.in_progress else _describe(log, in_sync=in_sync)
-            )
+            self.folders[folder] = None if log is None or log.discards.in_progress else _describe(log, in_sync=in_sync)
         if (known := self.folders[folder]) is not None:
             known.shared_to = known.end_offset
         self.undecided[folder] = None

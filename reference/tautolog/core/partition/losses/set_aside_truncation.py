@@ -59,7 +59,7 @@ class _SetAsideTruncation:
         self._then = then
         self._leader_epoch, self._version, self._end_offset = partition.leader_epoch, log.version, log.end_offset
         end_offset = max(end_offset, log.start_offset)
-        target_offset = log.full_truncation.target_offset(end_offset)
+        target_offset = log.discards.target_offset(end_offset)
         self._segment, self._position, self._offset = log.integrity.find_end(target_offset)
         # A compacted log may give up the records below `end_offset`, too, but the leader has those.
         self._first_offset = end_offset if target_offset < end_offset else self._offset
