@@ -77,13 +77,16 @@ class Span(NamedTuple):
 def read_span(buffer: Buffer, start: int, limit: int) -> Fields:
     """Return the fields of the `Span` of the record at `start`, which must end at or before `limit`. Headers are not checked.
 
-    Most numbers have one byte. They are decoded here without a function call, which takes half the time. A zigzag number is
-    negative if it is odd, and 1 means -1.
+    Most numbers have one byte, and lengths and offsets often two. They are decoded here without a function call, which
+    takes half the time. A zigzag number is negative if it is odd, and 1 means -1.
     """
     try:
         length, position = buffer[start], start + 1
         if length >= 0x80:
-            length, position = read_unsigned(buffer, start)
+            if (high := buffer[position]) < 0x80:
+                length, position = length & 0x7F | high << 7, position + 1
+            else:
+                length, position = read_unsigned(buffer, start)
         end = position + (length >> 1)
         position += 1  # one byte of attributes, unused
         timestamp = buffer[position]
@@ -93,14 +96,20 @@ def read_span(buffer: Buffer, start: int, limit: int) -> Fields:
             position += 1
         offset, tail = buffer[position], position + 1
         if offset >= 0x80:
-            offset, tail = read_unsigned(buffer, position)
+            if (high := buffer[tail]) < 0x80:
+                offset, tail = offset & 0x7F | high << 7, tail + 1
+            else:
+                offset, tail = read_unsigned(buffer, position)
         key, key_start = buffer[tail], tail + 1
         if key >= 0x80:
             key, key_start = read_unsigned(buffer, tail)
         key_end, position = (-1, key_start) if key & 1 else (key_start + (key >> 1),) * 2
         value, value_start = buffer[position], position + 1
         if value >= 0x80:
-            value, value_start = read_unsigned(buffer, position)
+            if (high := buffer[value_start]) < 0x80:
+                value, value_start = value & 0x7F | high << 7, value_start + 1
+            else:
+                value, value_start = read_unsigned(buffer, position)
         value_end, position = (-1, value_start) if value & 1 else (value_start + (value >> 1),) * 2
         headers, headers_at = buffer[position], position + 1
         if headers >= 0x80:
@@ -180,9 +189,11 @@ def batch_records(buffer: Buffer, batch: Batch) -> Iterator[Record]:
         _, end, timestamp, delta, _, key_start, key_end, value_start, value_end, count, headers_at = fields
         key = bytes(buffer[key_start:key_end]) if key_end >= 0 else None
         value = bytes(buffer[value_start:value_end]) if value_end >= 0 else None
-        timestamp = wrapped(base_timestamp + timestamp) if append_time is None else append_time
+        timestamp = base_timestamp + timestamp if append_time is None else append_time
+        if timestamp >> 63:
+            timestamp = wrapped(timestamp)
         headers = read_headers(buffer, headers_at, count, end) if count else []
-        yield Record(base_offset + delta, timestamp, key, value, headers)
+        yield tuple.__new__(Record, (base_offset + delta, timestamp, key, value, headers))  # faster than `Record`
 
 
 def records(buffer: Buffer) -> Iterator[Record]:

@@ -30,7 +30,7 @@ from functools import partial
 from typing import Final
 
 from tautolog.common.steps import ENTRY, FILE, RECORD, SPAN, Steps, bytes_cost
-from tautolog.core.log.compaction.rewriting import cleaned_batch, emptied, with_horizon
+from tautolog.core.log.compaction.rewriting import cleaned_batch, emptied, field_groups, with_horizon
 from tautolog.core.log.compaction.rounds import Round, Stopped
 from tautolog.core.log.compaction.swap import Swaps
 from tautolog.core.log.corruption.integrity import Integrity
@@ -48,7 +48,6 @@ from tautolog.protocol.messages._base import Buffer
 from tautolog.protocol.records.batch import HEADER_SIZE, MAX_TIMESTAMP, Batch, parse
 from tautolog.protocol.records.codecs import Codec, packing, unpacked
 from tautolog.protocol.records.errors import RecordsError
-from tautolog.protocol.records.record import Span, spans
 from tautolog.protocol.records.timestamps import correct_max_timestamp
 
 MAX_KEY_BYTES: Final = 128 << 20
@@ -142,21 +141,27 @@ class Cleaner:
         """Add the keys of a batch while there is room, and return the offset after them. A corrupt batch adds none."""
         buffer, batch = yield from _opened(chunk, batch)
         keys: dict[bytes, int] = {}
-        mapped_to, room = batch.next_offset, self._local.limits.cleaner_keys - len(self._map)
-        for span in spans(buffer, batch):
-            offset = batch.base_offset + span.offset_delta
-            if span.key_end >= 0 and offset >= dirty_from:
-                key = bytes(buffer[span.key_start : span.key_end])
+        mapped_to = yield from self._collect_keys(buffer, batch, dirty_from, keys)
+        self._map |= keys
+        return mapped_to
+
+    def _collect_keys(self, buffer: Buffer, batch: Batch, dirty_from: int, keys: dict[bytes, int]) -> Steps[int]:
+        room = self._local.limits.cleaner_keys - len(self._map)
+        base_offset = batch.base_offset
+        for group in field_groups(buffer, batch):
+            for _, _, _, offset_delta, _, key_start, key_end, _, _, _, _ in group:
+                offset = base_offset + offset_delta
+                if key_end < 0 or offset < dirty_from:
+                    continue
+                key = bytes(buffer[key_start:key_end])
                 if key not in self._map and key not in keys:
                     if room <= 0 or self._key_bytes >= MAX_KEY_BYTES:
-                        mapped_to = offset
-                        break
+                        return offset
                     room -= 1
                     self._key_bytes += len(key)
                 keys[key] = offset
-            yield SPAN
-        self._map |= keys
-        return mapped_to
+            yield SPAN * len(group)
+        return batch.next_offset
 
     def _groups(self) -> Iterator[tuple[list[Segment], int]]:
         """Yield groups of adjacent segments that fit into one segment, with their end offset, up to the end of the mapped part."""
@@ -174,13 +179,12 @@ class Cleaner:
         if group:
             yield group, group_end
 
-    def _keeps(self, buffer: Buffer, base_offset: int, span: Span, *, tombstones: bool) -> bool:
-        offset = base_offset + span.offset_delta
+    def _keeps(self, keeps_tombstones: bool, offset: int, key: bytes | None, is_tombstone: bool) -> bool:  # noqa: FBT001  # keywords are slower
         if offset >= self._mapped_to:  # also a tombstone, because the older values of its key may still be there
             return True
-        if span.key_end < 0 or (span.value_end < 0 and not tombstones):
+        if key is None or (is_tombstone and not keeps_tombstones):
             return False
-        return offset >= self._map.get(bytes(buffer[span.key_start : span.key_end]), -1)
+        return offset >= self._map.get(key, -1)
 
     def _has_passed(self, batch: Batch) -> bool:
         """Whether the tombstones or the marker in this batch may go."""
@@ -199,7 +203,7 @@ class Cleaner:
             try:
                 buffer, plain = yield from _opened(chunk, batch)
                 tombstones = not self._has_passed(batch)
-                keeps = partial(self._keeps, buffer, batch.base_offset, tombstones=tombstones)
+                keeps = partial(self._keeps, tombstones)
                 cleaned = yield from cleaned_batch(buffer, plain, keeps, self._horizon_ms)
             except RecordsError:
                 yield _UNREADABLE

@@ -3,30 +3,46 @@
 from __future__ import annotations
 
 from array import array
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
+from itertools import islice
+from typing import Final
 
 from tautolog.common.steps import SPAN, Steps, bytes_cost, finish
 from tautolog.protocol.messages._base import Buffer
 from tautolog.protocol.records.batch import COMPRESSION_MASK, DELETE_HORIZON, HEADER_SIZE, NO_TIMESTAMP, Batch, wrapped
-from tautolog.protocol.records.record import Span, read_span, seal, spans
+from tautolog.protocol.records.record import Fields, all_fields, read_span, seal, spans
 from tautolog.protocol.records.varint import write_varint
 
+RECORDS_AT_ONCE: Final = 64
+"""A pause passes through all generators of a job. One after each record would double the time of compaction."""
 
-def cleaned_batch(
-    buffer: Buffer, batch: Batch, keeps: Callable[[Span], bool], horizon_ms: int
-) -> Steps[bytearray | bool]:
+Keeps = Callable[[int, bytes | None, bool], bool]
+"""Gets the offset and the key of a record, and whether it is a tombstone."""
+
+
+def field_groups(buffer: Buffer, batch: Batch) -> Iterator[list[Fields]]:
+    """Yield the fields of the records in an uncompressed batch, a few records at a time."""
+    fields = all_fields(buffer, batch)
+    while group := list(islice(fields, RECORDS_AT_ONCE)):
+        yield group
+
+
+def cleaned_batch(buffer: Buffer, batch: Batch, keeps: Keeps, horizon_ms: int) -> Steps[bytearray | bool]:
     """Return an uncompressed batch with the records that it `keeps`, True if it stays as it is, or False if no record is left.
 
     A batch that keeps tombstones gets `horizon_ms` if it has no horizon. A wrong max timestamp is corrected.
     """
     kept = array("I")  # only positions, because a compressed batch can have millions of records
     tombstones, newest = False, NO_TIMESTAMP
-    for span in spans(buffer, batch):
-        if keeps(span):
-            kept.append(span.start)
-            tombstones = tombstones or span.value_end < 0
-            newest = max(newest, wrapped(batch.base_timestamp + span.timestamp_delta))
-        yield SPAN
+    base_offset = batch.base_offset
+    for group in field_groups(buffer, batch):
+        for start, _, timestamp_delta, offset_delta, _, key_start, key_end, _, value_end, _, _ in group:
+            key = bytes(buffer[key_start:key_end]) if key_end >= 0 else None
+            if keeps(base_offset + offset_delta, key, value_end < 0):
+                kept.append(start)
+                tombstones = tombstones or value_end < 0
+                newest = max(newest, wrapped(batch.base_timestamp + timestamp_delta))
+        yield SPAN * len(group)
     if not kept:
         return False
     if batch.log_append_time:
@@ -56,8 +72,9 @@ def _rewritten(
 ) -> Steps[bytearray]:
     out = bytearray(HEADER_SIZE)
     moved, limit = batch.base_timestamp - base_timestamp, batch.position + batch.size
+    cost = 0
     for start in kept:
-        _, end, timestamp_delta, offset_delta, tail, *_ = read_span(buffer, start, limit)
+        _, end, timestamp_delta, offset_delta, tail, _, _, _, _, _, _ = read_span(buffer, start, limit)
         if moved == 0:
             out += buffer[start:end]
         else:
@@ -67,7 +84,11 @@ def _rewritten(
             write_varint(out, len(body) + end - tail)
             out += body
             out += buffer[tail:end]
-        yield SPAN + bytes_cost(end - start)
+        cost += SPAN + bytes_cost(end - start)
+        if cost >= SPAN * RECORDS_AT_ONCE:
+            yield cost
+            cost = 0
+    yield cost
     seal(
         out,
         base_offset=batch.base_offset,
