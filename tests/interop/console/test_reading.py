@@ -1,12 +1,19 @@
 """The configs, the ACLs, the quorum, the live tail and the decoded records of the console."""
 
+import itertools
 import json
 
 from support.observed import DEAD, ask, write
 from support.served import wait_for
 from support.servers.schema_registry import ORDER, TEA
-from support.wire.raw_client import RawClient
-from tautolog.protocol.records.record import Record
+from support.wire.raw_client import PRODUCE, RawClient, produce_request
+from tautolog.client.cluster import Cluster
+from tautolog.client.link import connect
+from tautolog.client.positions import Position
+from tautolog.client.reading import search
+from tautolog.protocol.records.batch import parse
+from tautolog.protocol.records.codecs import Codec, packed
+from tautolog.protocol.records.record import Record, batch_records, build
 
 
 def test_configs_have_their_source_and_no_secret(served, url):
@@ -90,3 +97,21 @@ def test_search_decodes_whole_values_and_tells_failures_apart(served, url, regis
     assert page["records"][0]["decoded"]["value"]["registry_failed"]
     assert "is not available" in page["problems"][0]
     assert page["records"][-1]["decoded"]["value"] == good
+
+
+def test_search_decodes_only_the_batches_that_can_match(served, monkeypatch):
+    decoded = []
+    monkeypatch.setattr(search, "batch_records", lambda *batch: decoded.append(batch) or batch_records(*batch))
+    with RawClient(served.address) as client:
+        client.create("haystack")
+        for number in range(20):
+            headers = [("kind", b"kind-%02d" % number)]
+            batch = build([Record(0, number, b"key-%02d" % number, b"value-%02d" % number, headers)])
+            batch, _ = packed(batch, parse(batch), Codec.gzip if number % 2 else Codec.lz4)
+            client.ask(PRODUCE, 9, produce_request("haystack", bytes(batch)))
+    filters = ({"text": b"ue-07"}, {"key": b"y-07"}, {"exact_key": b"key-07"}, {"header": ("kind", b"kind-07")})
+    with connect(Cluster(served.bootstrap, {})) as link:
+        for start, wanted in itertools.product(("latest", "earliest"), filters):
+            decoded.clear()
+            page = search.Search(link, search.Query("haystack", Position(start), **wanted)).page()
+            assert ([record.offset for record in page.records], page.left, len(decoded)) == ([7], {}, 1)
