@@ -34,7 +34,7 @@ SECONDS: Final = 3.0
 """After this time, a request reads only once more from each topic. Prometheus waits for ten seconds by default."""
 
 
-class _Topic:
+class _Count:
     """The offsets and timestamps of the open letters in each partition, as far as it has been read."""
 
     def __init__(self, name: str) -> None:
@@ -92,7 +92,7 @@ class OpenLetters(Collector):
     def __init__(self, cluster: Cluster) -> None:
         self._cluster = cluster
         self._lock = threading.Lock()
-        self._topics: dict[str, _Topic] = {}
+        self._topics: dict[str, _Count] = {}
 
     def counts(self) -> dict[str, Row]:
         """For each topic, the number of `open` letters. If it is None, `why` has the reason."""
@@ -102,7 +102,7 @@ class OpenLetters(Collector):
             for partition, leader in partitions.leaders(link.metadata()).items():
                 if NAMES.search(partition[0]) and not partition[0].endswith(SUFFIX):
                     leaders.setdefault(partition[0], {})[partition] = leader
-            self._topics = {name: self._topics.get(name) or _Topic(name) for name in sorted(leaders)}
+            self._topics = {name: self._topics.get(name) or _Count(name) for name in sorted(leaders)}
             counts: dict[str, Row] = {}
             for name, topic in self._topics.items():
                 try:

@@ -44,7 +44,7 @@ class Verdict(NamedTuple):
 
 
 class _Source:
-    """Judges the letters of one round that go to one topic."""
+    """Decides about the letters of one round that go to one topic."""
 
     def __init__(self, link: Link, topic: str, originals: list[Original], choice: Choice, progress: Progress) -> None:
         self._skips = choice == "skip" or may_be_compacted(link, topic) is not False
@@ -61,7 +61,7 @@ class _Source:
             self._failure = error.message
         return time.monotonic()
 
-    def judge(self, redrive: Redrive, original: Original) -> Verdict:
+    def verdict(self, redrive: Redrive, original: Original) -> Verdict:
         if self._skips and self._failure is None and time.monotonic() > self._read_at + FRESH_SECONDS:
             self._read_at = self._catch_up()
         if self._failure is not None:
@@ -96,7 +96,7 @@ class Round:
         self._sources = {name: _Source(link, name, its, choice, progress) for name, its in by_source.items()}
 
     def verdicts(self, rate: float | None = None) -> Iterator[Verdict]:
-        """Judge each letter at the last moment, and at most `rate` of them in a second."""
+        """Decide about each letter at the last moment, and at most `rate` of them in a second."""
         begin = time.monotonic()
         for number, (redrive, original) in enumerate(self._letters):
             if rate:
@@ -104,7 +104,7 @@ class Round:
             if original is None:
                 yield Verdict(redrive)
             else:
-                yield self._sources[redrive.letter.source].judge(redrive, original)
+                yield self._sources[redrive.letter.source].verdict(redrive, original)
 
     def overtakings(self) -> list[str]:
         """Call this when Kafka has acknowledged the messages."""
