@@ -115,7 +115,7 @@ def _records(link: Link, header: Header, topic_id: str | None) -> Iterator[Fetch
     starts = by_index(all_offsets(link, [(topic, index) for index in range(header.partitions)], EARLIEST))
     for _ in range(MAX_PASSES):
         ends = _decided_ends(link, [(topic, index) for index in starts])
-        reader = TopicReader(link, topic, ends, committed=True, unreadable=_damaged, truncated=_truncated)
+        reader = TopicReader(link, topic, ends, committed=True, unreadable=_damaged)
         yield from reader.read(starts)
         # With `compact,delete`, retention can also take the old value of a key whose new one lies behind the end.
         with_gaps = (reader.compacted | reader.expired) if is_compacted else reader.compacted
@@ -158,7 +158,3 @@ def _decided_ends(link: Link, partitions: list[TopicPartition]) -> dict[int, int
 
 def _damaged(error: ClientError) -> NoReturn:
     raise type(error)(f"the topic cannot be saved: {error.message}")
-
-
-def _truncated(_: str) -> NoReturn:
-    raise Failed("a partition was truncated during the backup: run it again")

@@ -29,6 +29,8 @@ class FetchPosition(NamedTuple):
     most_bytes: int
     topic_id: bytes = ZERO_UUID
     leader_epoch: int = -1
+    last_fetched_epoch: int = -1
+    """The epoch of the record before `offset`. If the log has lost that record, the response has a `diverging_epoch`."""
 
 
 class FetchStep(Generic[Key]):
@@ -52,10 +54,12 @@ class FetchStep(Generic[Key]):
     ) -> None:
         self._wanted = wanted
         topics: dict[str, FetchTopic] = {}
-        for topic, partition, offset, size, topic_id, epoch in wanted.values():
+        for topic, partition, offset, size, topic_id, epoch, last_epoch in wanted.values():
             if topic not in topics:
                 topics[topic] = FetchTopic(topic, topic_id)
-            topics[topic].partitions.append(FetchPartition(partition, epoch, offset, partition_max_bytes=size))
+            topics[topic].partitions.append(
+                FetchPartition(partition, epoch, offset, last_epoch, partition_max_bytes=size)
+            )
         self.api = FETCH_BY_NAME if any(one.topic_id == ZERO_UUID for one in wanted.values()) else FETCH_BY_ID
         self.request = FetchRequest(
             max_wait_ms=wait_ms,

@@ -148,7 +148,10 @@ def by_index(found: dict[TopicPartition, int]) -> dict[int, int]:
 def resolve(
     link: Link, position: Position, starts: dict[TopicPartition, int], ends: dict[TopicPartition, int]
 ) -> dict[TopicPartition, int]:
-    """Return the offset of a position in each partition, at least its start and at most its end."""
+    """Return the offset of a position in each partition, at least its start and at most its end.
+
+    `-N` counts offsets here. `reading/tails.py` counts records.
+    """
     if position.kind == "earliest":
         return dict(starts)
     if position.kind == "latest":

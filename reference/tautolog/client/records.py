@@ -15,7 +15,7 @@ from typing import Any, Final, NamedTuple
 
 from tautolog.client import positions
 from tautolog.client.errors import InvalidInput
-from tautolog.common.text import json_text
+from tautolog.common.text import escaped_json
 
 Printer = Callable[[Any], bytes]
 """Takes a record and returns the bytes to print."""
@@ -112,40 +112,45 @@ def printer(text: str) -> Printer:
         else:
             parts.append(sign.encode())
             position -= 1
-    return lambda record: b"".join(part if isinstance(part, bytes) else part(record) for part in parts)
+    template = b"".join(part.replace(b"%", b"%%") if isinstance(part, bytes) else b"%b" for part in parts)
+    tokens = [part for part in parts if not isinstance(part, bytes)]
+    if len(tokens) == 1:  # as in the default format
+        (token,) = tokens
+        return lambda record: template % token(record)
+    return lambda record: template % tuple([token(record) for token in tokens])
 
 
 def to_json(record: Any, fields: Mapping[str, str] | None = None) -> bytes:
     """Return one record as a line of JSON. Headers are an object, or a list of pairs if a name occurs twice.
 
-    `fields` are texts of JSON, which replace fields of the record or follow them.
+    `fields` are texts of JSON, which replace the key or the value, or follow the fields of the record.
     """
-    names = [name for name, _ in record.headers]
-    headers: Any = [[name, _shown(value)] for name, value in record.headers]
-    if len(set(names)) == len(names):
-        headers = dict(headers)
-    document = {
-        "topic": record.topic,
-        "partition": record.partition,
-        "offset": record.offset,
-        "timestamp": record.timestamp,
-        "key": _shown(record.key),
-        "value": _shown(record.value),
-        "headers": headers,
-    }
-    if not fields:
-        return json_text(document).encode() + b"\n"
-    texts = {name: json_text(value) for name, value in document.items()} | dict(fields)
-    return b"{%s}\n" % ", ".join(f'"{name}": {text}' for name, text in texts.items()).encode()
+    fields = dict(fields or ())
+    key = fields.pop("key", None) or _as_json(record.key)
+    value = fields.pop("value", None) or _as_json(record.value)
+    headers = _headers_as_json(record.headers) if record.headers else "{}"
+    more = "".join([f', "{name}": {text}' for name, text in fields.items()]) if fields else ""
+    # `json.dumps` would take four times as long.
+    line = (
+        f'{{"topic": {encode_basestring(record.topic)}, "partition": {record.partition}, "offset": {record.offset}, '
+        f'"timestamp": {record.timestamp}, "key": {key}, "value": {value}, "headers": {headers}{more}}}\n'
+    )
+    return escaped_json(line).encode()
 
 
-def _shown(data: bytes | None) -> Any:
+def _headers_as_json(headers: Sequence[tuple[str, bytes | None]]) -> str:
+    if len(dict(headers)) == len(headers):
+        return f"{{{', '.join([f'{encode_basestring(name)}: {_as_json(value)}' for name, value in headers])}}}"
+    return f"[{', '.join([f'[{encode_basestring(name)}, {_as_json(value)}]' for name, value in headers])}]"
+
+
+def _as_json(data: bytes | None) -> str:
     if data is None:
-        return None
+        return "null"
     try:
-        return data.decode()
+        return encode_basestring(data.decode())
     except UnicodeDecodeError:
-        return {"base64": base64.b64encode(data).decode()}
+        return f'{{"base64": "{base64.b64encode(data).decode()}"}}'
 
 
 class _Number(str):

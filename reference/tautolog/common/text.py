@@ -61,7 +61,16 @@ def json_text(document: Any, indent: int | None = None) -> str:
     >>> print(json_text(["größe\x7f\u202e"]))
     ["größe\u007f\u202e"]
     """
-    return _replaced(_UNUSUAL_IN_JSON, json.dumps(document, indent=indent, ensure_ascii=False), json.dumps)
+    return escaped_json(json.dumps(document, indent=indent, ensure_ascii=False))
+
+
+def escaped_json(text: str) -> str:
+    """Escape a text of JSON as `json_text` does."""
+    if text.isascii() and "\x7f" not in text:  # JSON has no other control character in its strings
+        return text
+    if text.removesuffix("\n").isprintable():
+        return text
+    return _replaced(_UNUSUAL_IN_JSON, text, json.dumps)
 
 
 def _replaced(candidates: re.Pattern[str], text: str, quoted: Callable[[str], str]) -> str:

@@ -151,7 +151,7 @@ def test_nothing_is_replaced(run, saved):
 def test_failed_backup_leaves_no_file(run, saved, tmp_path, monkeypatch):
     offsets = {EARLIEST: 50, LATEST: 60}  # as if the log had been longer at the start
     monkeypatch.setattr(backup, "all_offsets", lambda _, places, at, **__: dict.fromkeys(places, offsets[at]))
-    assert "was truncated during the backup" in run("backup", saved.parent.name, tmp_path / "backup.gz")[1]
+    assert "was truncated, and no longer has offset 50" in run("backup", saved.parent.name, tmp_path / "backup.gz")[1]
     assert list(tmp_path.iterdir()) == []
 
 

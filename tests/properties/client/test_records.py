@@ -1,5 +1,6 @@
 """`produce --json` reads the output of `consume --json` without loss, for any bytes."""
 
+import json
 from types import SimpleNamespace
 
 from hypothesis import given
@@ -8,6 +9,7 @@ from hypothesis import strategies as st
 from tautolog.client import records
 from tautolog.client.backup_file import read_usual_line
 from tautolog.client.reading.fetching import Fetched
+from tautolog.common.text import json_text
 
 DATA = st.none() | st.binary(max_size=20) | st.text(max_size=20).map(str.encode)
 
@@ -18,6 +20,7 @@ DATA = st.none() | st.binary(max_size=20) | st.text(max_size=20).map(str.encode)
 def test_record_survives_json(key, value, headers):
     record = SimpleNamespace(topic="t", partition=3, offset=4, timestamp=5, key=key, value=value, headers=headers)
     line = records.to_json(record)
+    assert line.decode() == json_text(json.loads(line)) + "\n"
     assert line.count(b"\n") == 1
     assert records.from_json(line, "line 1") == records.NewRecord(key, value, headers, 3, 5)
 

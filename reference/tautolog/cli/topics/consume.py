@@ -22,8 +22,11 @@ from tautolog.client.admin.groups import committed_offsets
 from tautolog.client.cluster import Cluster
 from tautolog.client.errors import ClientError, Failed, InvalidInput, Warn
 from tautolog.client.link import CHANGE_MS, connect
-from tautolog.client.reading.fetching import Fetched, Gaps, TopicReader
+from tautolog.client.protocol import LATEST
+from tautolog.client.reading.fetching import METADATA_SECONDS, Fetched, Gaps, TopicReader, hidden_by_transaction
 from tautolog.client.reading.member import Member
+from tautolog.client.reading.partitions import all_offsets
+from tautolog.client.reading.tails import first_to_read
 from tautolog.client.schemas.decoder import Decoder
 from tautolog.client.schemas.registry import RegistryFailed, Undecodable
 from tautolog.common.text import count, json_text
@@ -41,8 +44,8 @@ RETRY_SECONDS: Final = 1.0
     metavar="WHERE",
     default="earliest",
     show_default=True,
-    help="First record: earliest, latest, an offset, -N for the last N, a time (ISO-8601 or ms), or an age such as 2h. A "
-    "group resumes from its committed offset.",
+    help="First record: earliest, latest, an offset, -N for the last N of each partition, a time (ISO-8601 or ms), or "
+    "an age such as 2h. A group resumes from its committed offset.",
 )
 @click.option("--follow", is_flag=True, help="At the end, wait for new records until Ctrl-C.")
 @click.option("--group", metavar="G", help="Join this consumer group and commit the offsets of the printed records.")
@@ -61,7 +64,7 @@ RETRY_SECONDS: Final = 1.0
 @click.option(
     "--isolation",
     type=click.Choice(["read_uncommitted", "read_committed"]),
-    default="read_uncommitted",
+    default="read_committed",
     show_default=True,
     help="With read_committed, skip aborted records, and stop before the first open transaction.",
 )
@@ -81,7 +84,7 @@ def consume(
     isolation: str,
     schema_registry: str | None,
 ) -> None:
-    """Print the records of TOPIC up to its current end, or indefinitely with --follow.
+    """Print the committed records of TOPIC up to its current end, or indefinitely with --follow.
 
     With --schema-registry, keys and values that reference a schema are printed as JSON. A value that does not match its schema is
     printed undecoded, and the exit code is 64. If the registry is down, the command stops before the record with exit code 1, or waits
@@ -105,24 +108,28 @@ def consume(
         with ExitStack() as stack:
             link = stack.enter_context(connect(cluster, CHANGE_MS))
             partitions = positions.partitions_of(link, topic, wanted)
+            written = all_offsets(link, partitions, LATEST)  # before `ends`, so that new records do not look hidden
             starts, ends = positions.bounds(link, partitions, committed=committed)
-            begins = positions.resolve(link, position, starts, ends)
+            begins = first_to_read(link, position, starts, ends, committed=committed)
             if group is not None and wanted:
                 begins.update(committed_offsets(link, group, partitions))
             last = None if follow else positions.by_index(ends)
             gaps = Gaps(cluster.warn)
             unreadable = gaps.report if group is None else _stop  # a commit would hide the batch from the group
-            fetcher = TopicReader(link, topic, last, committed=committed, unreadable=unreadable)
-            member = (
-                None
-                if group is None
-                else Member(stack.enter_context(cluster.consumer(group_id=group)), topic, cluster.warn)
-            )
+            grows = follow and group is None and not wanted
+            fetcher = TopicReader(link, topic, last, committed=committed, unreadable=unreadable, grows=grows)
+            member = None
+            if group is not None:
+                consumer = cluster.consumer(group_id=group, metadata_max_age_ms=int(1000 * METADATA_SECONDS))
+                member = Member(stack.enter_context(consumer), topic, cluster.warn)
             if member is None or wanted:
                 fetcher.positions = positions.by_index(begins)
             else:
                 member.join(positions.by_index(begins))
             _print(fetcher, member, write, cluster.warn, follow=follow)
+        stops = {index: end for (_, index), end in ends.items() if end < written[topic, index]}
+        if not write.full and (hidden := {index: stops[index] for index in fetcher.positions if index in stops}):
+            cluster.warn(f"{hidden_by_transaction(topic, hidden)}, or add --isolation read_uncommitted")
         gaps.fail_if_any()
         if decoding is not None:
             decoding.fail_if_any()
@@ -204,9 +211,10 @@ class _Writer:
     def write(self, record: Any) -> bool:
         """Print one record. Return whether more are wanted."""
         self._out.write(self._printer(record))
-        if self._left is not None:
-            self._left -= 1
-        return not self.full
+        if self._left is None:
+            return True
+        self._left -= 1
+        return self._left > 0
 
     def flush(self) -> None:
         """Flush standard output. Offsets are committed after that."""

@@ -14,6 +14,7 @@ from tautolog.client.outcomes import Outcomes, of_partitions
 from tautolog.client.positions import Position
 from tautolog.client.protocol import OFFSET_FETCH, Api
 from tautolog.client.reading import groups, partitions
+from tautolog.client.reading.tails import first_to_read
 from tautolog.common.text import count
 from tautolog.core.metadata.names import OFFSETS_TOPIC
 from tautolog.protocol.errors import ErrorCode
@@ -88,7 +89,7 @@ def reset(link: Link, name: str, wanted: list[TopicPartition], position: Positio
     """Move a group without members to a position."""
     found = _read_empty(link, name)
     outcomes = of_partitions(link.cluster, wanted, "the offset of")
-    offsets = positions.resolve(link, position, *positions.available_bounds(link, outcomes))
+    offsets = first_to_read(link, position, *positions.available_bounds(link, outcomes), committed=True)
     if dry_run:
         for partition in offsets:
             outcomes.succeed(partition)

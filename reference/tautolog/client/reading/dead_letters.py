@@ -16,7 +16,7 @@ from tautolog.client.errors import Failed, InvalidInput
 from tautolog.client.letters.states import StateReader, States
 from tautolog.client.link import CHANGE_MS, Link, NotYet, connect
 from tautolog.client.protocol import LATEST
-from tautolog.client.reading.fetching import Gaps, TopicReader
+from tautolog.client.reading.fetching import Gaps, TopicReader, hidden_by_transaction
 from tautolog.client.reading.partitions import all_offsets
 from tautolog.common.text import count
 from tautolog.protocol.topic_partition import TopicPartition
@@ -86,8 +86,8 @@ class LetterSelection:
         if hidden():
             with suppress(NotYet):
                 link.retrying(ask_again)
-        if places := [f"{topic}:{index} from offset {stable[topic, index]} on" for topic, index in hidden()]:
-            self.gaps.report_hidden(f"an open transaction hides {', '.join(places)}; see tautolog transaction list")
+        if stops := {index: stable[topic, index] for topic, index in hidden()}:
+            self.gaps.report_hidden(hidden_by_transaction(hidden()[0][0], stops))
         return {partition: min(end, stable[partition]) for partition, end in ends.items()}
 
     def _between(

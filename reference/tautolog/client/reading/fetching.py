@@ -7,8 +7,10 @@ batch at a time. A byte of a header name that is no UTF-8 becomes U+FFFD, as in 
 
 from __future__ import annotations
 
+import math
 import time
 from collections.abc import Callable, Iterator
+from functools import partial
 from typing import Final, NamedTuple
 
 from tautolog.client import batches
@@ -19,6 +21,7 @@ from tautolog.client.link import Link, Unanswered, Unsupported
 from tautolog.client.protocol import EARLIEST
 from tautolog.client.reading import partitions
 from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages._base import ZERO_UUID
 from tautolog.protocol.messages.fetch import PartitionData
 from tautolog.protocol.records.batch import MAGIC, check, parse
 from tautolog.protocol.records.errors import RecordsError
@@ -26,6 +29,9 @@ from tautolog.protocol.records.record import Record, batch_records
 
 FETCH_BYTES, PARTITION_BYTES = 16 << 20, 1 << 20
 POLL_MS: Final = 500
+MAX_OFFSET: Final = 2**63 - 1
+METADATA_SECONDS: Final = 5.0
+"""A read without end looks this often for changes of its topic."""
 WAIT_SECONDS: Final = 60.0
 """A read that has an end fails after this time without progress."""
 
@@ -40,6 +46,10 @@ class Fetched(NamedTuple):
     key: bytes | None
     value: bytes | None
     headers: list[tuple[str, bytes | None]]
+
+
+_new_fetched: Final = partial(tuple.__new__, Fetched)
+"""Takes a third of the time of `Fetched(...)`."""
 
 
 class Gaps:
@@ -76,7 +86,11 @@ class TopicReader:
     A position is always the offset after the last record that was yielded, so a caller can stop at any record and commit it.
     Nothing is left out in silence: `unreadable` is told of a batch that cannot be decoded, and `deleted` of records that the
     cluster no longer has. The read continues after them, unless the function raises an exception. The default of `deleted` is a
-    warning. `truncated` takes its place if a position lies beyond the end of the log.
+    warning.
+
+    A log can also lose records that were read, as in an unclean election, and put others at their offsets. The leader
+    notices that by the epoch of the last record (KIP-320). A read with ends then fails. A read without end warns, and
+    continues where the logs differ. It also notices a topic that was created again, and with `grows`, new partitions.
 
     Attributes:
         compacted: The partitions in which an offset had no record, and belonged to no marker or aborted batch.
@@ -93,7 +107,7 @@ class TopicReader:
         committed: bool,
         unreadable: Callable[[ClientError], None],
         deleted: Callable[[str], None] | None = None,
-        truncated: Callable[[str], None] | None = None,
+        grows: bool = False,
     ) -> None:
         self.positions: dict[int, int] = {}
         self.compacted: set[int] = set()
@@ -101,7 +115,13 @@ class TopicReader:
         self._link, self._topic, self._ends = link, topic, ends
         self._committed = committed
         self._unreadable, self._deleted = unreadable, deleted or link.cluster.warn
-        self._truncated = truncated or self._deleted
+        self._grows = grows
+        self._epochs: dict[int, tuple[int, int]] = {}
+        """For each partition: the offset after the last whole batch, and the epoch of that batch."""
+        self._hidden_since: dict[int, tuple[int, float]] = {}
+        """For each partition: the last stable offset at which it waits, and the time since which it does."""
+        self._topic_id = ZERO_UUID
+        self._looked_at = 0.0
         self._leaders: dict[int, int] = {}
         self._trouble = ""
         """Why the last poll could not read a partition."""
@@ -121,10 +141,12 @@ class TopicReader:
 
     def poll(self) -> Iterator[Fetched]:
         """Ask each leader once, and yield the records. Raises `Failed`."""
-        began, before = time.monotonic(), dict(self.positions)
-        wanted = self.unfinished()
-        if self._trouble or not self._leaders.keys() >= set(wanted):
+        began = time.monotonic()
+        is_metadata_old = self._ends is None and began > self._looked_at + METADATA_SECONDS
+        if self._trouble or is_metadata_old or not self._leaders.keys() >= set(self.unfinished()):
             self._find_leaders()
+        before = dict(self.positions)
+        wanted = self.unfinished()
         self._polls += 1
         turn = self._polls % max(1, len(wanted))  # only the first partition of a request gets a large batch
         led: dict[int, list[int]] = {}
@@ -159,9 +181,28 @@ class TopicReader:
             metadata = self._link.metadata([self._topic])
         except Unanswered as error:
             self._trouble = error.message
-        else:
-            self._check(metadata.topics[0].error_code)
-            self._leaders = {index: leader for (_, index), leader in partitions.leaders(metadata).items()}
+            return
+        self._looked_at = time.monotonic()
+        (topic,) = metadata.topics
+        self._check(topic.error_code)
+        self._leaders = {index: leader for (_, index), leader in partitions.leaders(metadata).items()}
+        if topic.error_code:
+            return
+        if self._topic_id not in {ZERO_UUID, bytes(topic.topic_id)}:
+            self._report_loss(f"topic {self._topic} was deleted and created again", "its start")
+            kept = self.positions.keys() & self._leaders.keys()
+            self.positions.clear()
+            self.positions.update(dict.fromkeys(kept, 0))
+            self._epochs.clear()
+        self._topic_id = bytes(topic.topic_id)
+        if self._grows:
+            for index in self._leaders:
+                self.positions.setdefault(index, 0)
+
+    def _report_loss(self, loss: str, continuation: str) -> None:
+        if self._ends is not None:
+            raise Failed(f"{loss} while it was being read: run the command again")
+        self._link.cluster.warn(f"{loss}; reading continues at {continuation}")
 
     def _check(self, code: int) -> None:
         if code:
@@ -175,7 +216,7 @@ class TopicReader:
         if leader == partitions.NOBODY:
             self._trouble = self._trouble or f"partition {indexes[0]} has no leader"
             return []
-        wanted = {index: FetchPosition(self._topic, index, self.positions[index], PARTITION_BYTES) for index in indexes}
+        wanted = {index: self._position(index) for index in indexes}
         step = FetchStep(wanted, committed=self._committed, most_bytes=FETCH_BYTES, wait_ms=wait_ms, least_bytes=1)
         try:
             answer = self._link.ask(leader, step.api, step.request)
@@ -187,25 +228,41 @@ class TopicReader:
             return []
         return [data for _, data in step.results(answer) if data is not None]
 
+    def _position(self, index: int) -> FetchPosition:
+        offset = self.positions[index]
+        following, epoch = self._epochs.get(index, (-1, -1))
+        if following != offset:  # the caller has moved the position, or has stopped within a batch
+            epoch = -1
+        return FetchPosition(self._topic, index, offset, PARTITION_BYTES, last_fetched_epoch=epoch)
+
     def _records(self, data: PartitionData) -> Iterator[Fetched]:
         index = data.partition_index
         if data.error_code == ErrorCode.OFFSET_OUT_OF_RANGE:
             self._start_again(index)
             return
         self._check(data.error_code)
-        end = float("inf") if self._ends is None else self._ends[index]
-        for first, following, records in _batches(data):
-            if following <= self.positions[index]:
+        if data.diverging_epoch.end_offset >= 0:
+            self._go_back(index, data.diverging_epoch.end_offset)
+            return
+        if self._ends is None and self._committed:
+            self._note_open_transaction(data)
+        topic, positions = self._topic, self.positions
+        end = MAX_OFFSET if self._ends is None else self._ends[index]
+        for first, following, epoch, records in _batches(data):
+            start = positions[index]
+            if following <= start:
                 continue
-            missing = min(following, end) - self.positions[index]
+            missing = min(following, end) - start
             if records is None:  # a marker, or an aborted batch
-                missing -= max(0, min(following, end) - max(first, self.positions[index]))
+                missing -= max(0, min(following, end) - max(first, start))
+            if records is None or first >= end:
+                records = iter(())  # noqa: PLW2901  # nothing is decoded
             try:
-                for record in records if records is not None and first < end else ():
-                    if self.positions[index] <= record.offset < end:
+                for record in records:
+                    if positions[index] <= record.offset < end:
                         missing -= 1
-                        self.positions[index] = record.offset + 1
-                        yield Fetched(self._topic, index, *record)
+                        positions[index] = record.offset + 1
+                        yield _new_fetched((topic, index, *record))
             except RecordsError as error:
                 offsets = f"the offsets {max(first, self.positions[index])} to {following - 1}"
                 large = error.code == ErrorCode.MESSAGE_TOO_LARGE
@@ -215,28 +272,56 @@ class TopicReader:
                 self._unreadable(kind(f"partition {index} of {self._topic} has {what} at {offsets}: {error}"))
             if missing > 0:
                 self.compacted.add(index)
-            self.positions[index] = int(min(following, end))
+            positions[index] = min(following, end)
+            self._epochs[index] = following, epoch
+
+    def _go_back(self, index: int, end_of_epoch: int) -> None:
+        self._epochs.pop(index, None)
+        if end_of_epoch < self.positions[index]:
+            self._report_loss(
+                f"partition {index} of {self._topic} was truncated to offset {end_of_epoch}", "that offset"
+            )
+            self.positions[index] = end_of_epoch
+
+    def _note_open_transaction(self, data: PartitionData) -> None:
+        """Say once why a partition stays quiet although it has later records."""
+        index, stable = data.partition_index, data.last_stable_offset
+        if not 0 <= stable < data.high_watermark:
+            return
+        offset, since = self._hidden_since.get(index, (-1, 0.0))
+        if offset != stable:
+            self._hidden_since[index] = stable, time.monotonic()
+        elif time.monotonic() > since + TIMEOUT_SECONDS:
+            self._hidden_since[index] = stable, math.inf
+            self._link.cluster.warn(hidden_by_transaction(self._topic, {index: stable}))
 
     def _start_again(self, index: int) -> None:
+        if self._epochs.pop(index, None):  # the leader may only lack the epoch, so it is asked again without
+            return
         partition = self._topic, index
         start = partitions.offsets(self._link, {partition: self._leaders[index]}, EARLIEST).get(partition)
         if start is None:
             self._trouble = f"the leader of partition {index} did not return its start offset"
             return
         position = self.positions[index]
-        lost = f"partition {index} of {self._topic} no longer has"
         if position < start:
             self.expired.add(index)
-            self._deleted(
-                f"{lost} the offsets {position} to {start - 1}; reading continues at its first offset, {start}"
-            )
+            lost = f"partition {index} of {self._topic} no longer has the offsets {position} to {start - 1}"
+            self._deleted(f"{lost}; reading continues at its first offset, {start}")
         else:
-            self._truncated(f"{lost} offset {position}; reading continues at its first offset, {start}")
+            truncated = f"partition {index} of {self._topic} was truncated, and no longer has offset {position}"
+            self._report_loss(truncated, f"its first offset, {start}")
         self.positions[index] = start
 
 
-def _batches(data: PartitionData) -> Iterator[tuple[int, int, Iterator[Record] | None]]:
-    """Yield the first offset of each batch, the offset after the batch, and its records, or None if they are hidden.
+def hidden_by_transaction(topic: str, stable_offsets: dict[int, int]) -> str:
+    """Say that a reader of committed records gets no further than these offsets of some partitions."""
+    places = ", ".join(f"{topic}:{index} from offset {offset} on" for index, offset in stable_offsets.items())
+    return f"an open transaction hides {places}; see tautolog transaction list"
+
+
+def _batches(data: PartitionData) -> Iterator[tuple[int, int, int, Iterator[Record] | None]]:
+    """Yield the first offset of each batch, the offset after it, its epoch, and its records, or None if they are hidden.
 
     The records are decoded only when they are read.
     """
@@ -249,10 +334,12 @@ def _batches(data: PartitionData) -> Iterator[tuple[int, int, Iterator[Record] |
         yield from batch_records(buffer, batch)
 
     try:
-        for start, stop, magic, offset, end, _, _, visible in batches.split(buffer, data.aborted_transactions or ()):
+        for start, stop, magic, offset, end, epoch, _, visible in batches.split(
+            buffer, data.aborted_transactions or ()
+        ):
             if magic == MAGIC:
-                yield offset, end, decoded(start) if visible else None
+                yield offset, end, epoch, decoded(start) if visible else None
             else:  # the header has only the last offset
-                yield 0, end, batches.old_records(offset, bytes(buffer[start + batches.OLD_CHECKED_FROM : stop]))
+                yield 0, end, -1, batches.old_records(offset, bytes(buffer[start + batches.OLD_CHECKED_FROM : stop]))
     except RecordsError as error:
         raise Failed(f"partition {data.partition_index} cannot be read: {error}") from None

@@ -1,0 +1,140 @@
+"""`consume` prints the committed records of a topic that changes, or says why it does not."""
+
+import io
+import sys
+import time
+
+import pytest
+from confluent_kafka import Producer
+
+from tautolog.cli.topics.consume import consume
+from tautolog.client import positions, sending
+from tautolog.client.admin import groups, topics
+from tautolog.client.cluster import Cluster
+from tautolog.client.errors import Failed
+from tautolog.client.link import connect
+from tautolog.client.reading import fetching
+from tautolog.client.reading.fetching import TopicReader
+from tautolog.client.records import NewRecord
+from tautolog.testing import simulated
+
+calm = simulated(seeds=1, faults=())
+
+
+def client(kafka, warnings):
+    return Cluster(kafka.bootstrap, {}, warn=warnings.append)
+
+
+def write(cluster, *values, partition=0):
+    with sending.sender(cluster) as sender:
+        for value in values:
+            sender.send("t", NewRecord(None, value.encode(), [], partition))
+            sender.finish()
+
+
+def transact(kafka, outcomes):
+    """Write each value in a transaction of its own. None leaves it open."""
+    producer = Producer({"bootstrap.servers": kafka.bootstrap, "transactional.id": "t"})
+    producer.init_transactions()
+    for value, commits in outcomes.items():
+        producer.begin_transaction()
+        producer.produce("t", value, partition=0)
+        producer.flush()
+        if commits is not None:
+            (producer.commit_transaction if commits else producer.abort_transaction)()
+    time.sleep(1)  # for the last marker
+
+
+def follow(reader, seconds):
+    deadline = time.monotonic() + seconds
+    values = []
+    while time.monotonic() < deadline:
+        values += [record.value.decode() for record in reader.poll()]
+    return values
+
+
+@calm
+def test_only_committed_records_are_printed_and_counted(world):
+    kafka = world.kafka(1, {"t": 1})
+    transact(kafka, {"a": True, "b": True, "x": False, "y": False, "c": True, "z": False})
+
+    def printed(*options):
+        sys.stdout = io.TextIOWrapper(out := io.BytesIO())
+        consume.main(["t", "--bootstrap", kafka.bootstrap, *options], standalone_mode=False)
+        return "".join(out.getvalue().decode().split())
+
+    assert printed() == "abc"
+    assert [printed("--from", f"-{count}") for count in (0, 1, 2, 3, 4, 99)] == ["", "c", "bc", "abc", "abc", "abc"]
+    assert printed("--from", "-3", "--isolation", "read_uncommitted") == "ycz"
+    with connect(client(kafka, [])) as link:
+        assert groups.reset(link, "g", [("t", 0)], positions.parse("-2", ""), dry_run=True).after == {("t", 0): 2}
+
+
+@calm
+def test_open_transaction_that_hides_records_is_named(world):
+    kafka, warnings = world.kafka(1, {"t": 1}), []
+    transact(kafka, {"a": True, "open": None})
+    write(client(kafka, []), "b")
+    sys.stdout, sys.stderr = io.TextIOWrapper(out := io.BytesIO()), io.StringIO()
+    consume.main(["t", "--bootstrap", kafka.bootstrap], standalone_mode=False)
+    assert out.getvalue() == b"a\n"
+    assert "an open transaction hides t:0 from offset 2 on" in sys.stderr.getvalue()
+    with connect(client(kafka, warnings)) as link:
+        reader = TopicReader(link, "t", None, committed=True, unreadable=pytest.fail)
+        reader.positions = {0: 0}
+        assert follow(reader, 25) == ["a"]
+    assert [warning.partition(";")[0] for warning in warnings] == ["an open transaction hides t:0 from offset 2 on"]
+
+
+@calm
+def test_follower_reads_added_partitions_and_a_new_topic_of_that_name(world):
+    warnings = []
+    cluster = client(world.kafka(1, {"t": 1}), warnings)
+    write(cluster, "a")
+    with connect(cluster) as link:
+        reader = TopicReader(link, "t", None, committed=True, unreadable=pytest.fail, grows=True)
+        reader.positions = {0: 0}
+        assert follow(reader, 1) == ["a"]
+        topics.add_partitions(link, "t", 2)
+        write(cluster, "b", partition=1)
+        assert (follow(reader, 7), warnings) == (["b"], [])
+        topics.delete_topics(link, ["t"]).check()
+        topics.create_topic(link, "t", 1, None, {})
+        write(cluster, "c", "d")
+        time.sleep(fetching.METADATA_SECONDS)
+        assert follow(reader, 2) == ["c", "d"]
+    assert warnings == ["topic t was deleted and created again; reading continues at its start"]
+
+
+@pytest.mark.parametrize("ends", [None, {0: 4}], ids=["follow", "to the end"])
+@calm
+def test_log_that_was_truncated_and_has_grown_again_is_noticed(world, ends):
+    kafka, warnings = world.kafka(3, {}), []
+    cluster = client(kafka, warnings)
+    with connect(cluster) as link:
+        topics.create_topic(link, "t", 1, 2, {"unclean.leader.election.enable": "true", "min.insync.replicas": "1"})
+        (partition,) = link.metadata(["t"]).topics[0].partitions
+        leader = kafka.leader("t", 0)
+        (follower,) = (
+            broker
+            for broker in kafka.brokers
+            if broker is not leader and int(broker.name[-1]) in partition.replica_nodes
+        )
+        write(cluster, "a")
+        follower.stop()
+        time.sleep(5)
+        write(cluster, "lost", "lost")
+        reader = TopicReader(link, "t", ends, committed=True, unreadable=pytest.fail)
+        reader.positions = {0: 0}
+        assert follow(reader, 1) == ["a", "lost", "lost"]
+        follower.restart()
+        follower.cut_off(leader)
+        leader.kill()
+        time.sleep(30)
+        write(cluster, "b", "c", "d")
+        if ends is None:
+            assert follow(reader, 10) == ["b", "c", "d"]
+            assert "partition 0 of t was truncated to offset 1; reading continues at that offset" in warnings
+        else:
+            with pytest.raises(Failed, match="truncated to offset 1 while it was being read"):
+                follow(reader, 10)
