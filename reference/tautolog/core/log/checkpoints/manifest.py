@@ -148,8 +148,8 @@ class Manifest:
             return
         folders, kept_data = self._unread
         found, is_whole = _read_again_if_corrupt(storage)
-        last_files = _files(storage.list(""))[-1:] if found else []
-        self._last_file = (last_files[0], 1) if last_files else None
+        if files := _files(storage.list("")):
+            self._last_file = files[-1], storage.size(files[-1])
         self._unread = None
         self._notes = {folder: found[folder] for folder in folders if folder in found}
         self._is_outdated = not is_whole or len(self._notes) < len(found)
