@@ -6,7 +6,6 @@ Any producer of the topic can write these headers. So they are only claims, and 
 from __future__ import annotations
 
 import json
-import re
 from typing import Any, Final
 
 from attrs import frozen
@@ -19,11 +18,12 @@ OMITTED: Final = "tautolog.omitted"
 ORIGINAL: Final = "tautolog.original"
 """A worker stores a dead letter that is too large as a stub. These two headers name its missing parts, and where they are."""
 _FIELDS: Final = ("topic", "partition", "offset", "group", "delivery.count", "message")
-HEADERS: Final = frozenset({*(ABOUT + field for field in _FIELDS), ID, OMITTED, ORIGINAL})
+_ABOUT_NAMES: Final = tuple(ABOUT + field for field in _FIELDS)
+HEADERS: Final = frozenset({*_ABOUT_NAMES, ID, OMITTED, ORIGINAL})
 """All headers that `DeadLetterRecord.of` reads."""
 UNKNOWN: Final = "unknown"
 """The state of a letter whose marks have not been read."""
-NUMBER: Final = re.compile(r"\d{1,19}")
+MAX_DIGITS: Final = 19
 
 
 @frozen
@@ -46,21 +46,23 @@ class DeadLetterRecord:
     @classmethod
     def of(cls, record: Any, state: str = UNKNOWN) -> DeadLetterRecord | None:
         """Read the headers. Return None if they do not name the source of the record."""
-        found = {name: (value or b"").decode(errors="replace") for name, value in record.headers}
-        partition, offset = found.get(f"{ABOUT}partition", ""), found.get(f"{ABOUT}offset", "")
-        if not found.get(f"{ABOUT}topic") or not NUMBER.fullmatch(partition) or not NUMBER.fullmatch(offset):
+        headers = dict(record.headers)
+        source, partition, offset, group, attempts, reason = (headers.get(name) or b"" for name in _ABOUT_NAMES)
+        if not (source and _is_number(partition) and _is_number(offset)):
             return None
-        count = found.get(f"{ABOUT}delivery.count", "")
+        omitted = _text(headers, OMITTED)
+        if omitted is None and ORIGINAL in headers:
+            omitted = "value"
         return cls(
             record,
-            source=found[f"{ABOUT}topic"],
+            source=source.decode(errors="replace"),
             partition=int(partition),
             offset=int(offset),
-            group=found.get(f"{ABOUT}group", ""),
-            attempts=int(count) if NUMBER.fullmatch(count) else None,
-            reason=found.get(f"{ABOUT}message", ""),
-            id=found.get(ID),
-            omitted=found.get(OMITTED, "value" if ORIGINAL in found else None),
+            group=group.decode(errors="replace"),
+            attempts=int(attempts) if _is_number(attempts) else None,
+            reason=reason.decode(errors="replace"),
+            id=_text(headers, ID),
+            omitted=omitted,
             state=state,
         )
 
@@ -107,3 +109,13 @@ class DeadLetterRecord:
     def header(self, name: str) -> bytes | None:
         """The value of the last header with this name."""
         return dict(self.record.headers).get(name)
+
+
+def _is_number(text: bytes) -> bool:
+    return text.isdigit() and len(text) <= MAX_DIGITS
+
+
+def _text(headers: dict[str, bytes | None], name: str) -> str | None:
+    if name not in headers:
+        return None
+    return (headers[name] or b"").decode(errors="replace")

@@ -100,12 +100,12 @@ class Sources:
         message = letter.record if letter.omitted is None else self._of_stub(letter, topic)
         if not named:
             message = self._confirmed(letter)
-        given = dict(message.headers)
+        given, of_letter = dict(message.headers), dict(letter.record.headers)
         own_id = given.get(ID) if given.get(ID_TOPIC) in {None, letter.source.encode()} else None
-        identity = letter.header(ID) or own_id or f"{topic.id}:{letter.partition}:{letter.offset}".encode()
+        identity = of_letter.get(ID) or own_id or f"{topic.id}:{letter.partition}:{letter.offset}".encode()
         ours = {ID: identity, ID_TOPIC: letter.source.encode(), REDRIVEN: letter.place.encode()}
-        ours |= {name: value for name in (TIMESTAMP, RECORD, PASS) if (value := letter.header(name))}
-        if not self._all_groups and (group := letter.header(f"{ABOUT}group")):
+        ours |= {name: value for name in (TIMESTAMP, RECORD, PASS) if (value := of_letter.get(name))}
+        if not self._all_groups and (group := of_letter.get(f"{ABOUT}group")):
             ours[ONLY_GROUP] = group
         dropped = {*ours, ONLY_GROUP, PASS, OMITTED, ORIGINAL}
         own = [(name, value) for name, value in message.headers if name not in dropped and not name.startswith(ABOUT)]

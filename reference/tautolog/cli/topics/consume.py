@@ -34,6 +34,7 @@ from tautolog.common.text import count, json_text
 MOST_WARNINGS: Final = 10
 """The number of keys, and of values, whose failed decoding is named."""
 RETRY_SECONDS: Final = 1.0
+BUFFER_BYTES: Final = 64 << 10
 
 
 @click.command()
@@ -163,8 +164,10 @@ class _Decoding:
         fields: dict[str, str] = {}
         reasons: dict[str, str] = {}
         for part, decode in self._parts.items():
+            if (data := getattr(record, part)) is None:
+                continue
             try:
-                if decoded := decode(record.topic, getattr(record, part), record.headers):
+                if decoded := decode(record.topic, data, record.headers):
                     fields[part] = decoded.json
                     fields[f"{part}_schema"] = _schema_json(decoded.schema_id, decoded.format, decoded.name)
             except Undecodable as error:
@@ -202,6 +205,8 @@ class _Writer:
         self._printer = printer
         self._left = limit
         self._out = sys.stdout.buffer
+        self._unwritten = bytearray()
+        """With PYTHONUNBUFFERED, which images often set, standard output would make a system call for each record."""
 
     @property
     def full(self) -> bool:
@@ -210,7 +215,9 @@ class _Writer:
 
     def write(self, record: Any) -> bool:
         """Print one record. Return whether more are wanted."""
-        self._out.write(self._printer(record))
+        self._unwritten += self._printer(record)
+        if len(self._unwritten) >= BUFFER_BYTES:
+            self.flush()
         if self._left is None:
             return True
         self._left -= 1
@@ -218,6 +225,9 @@ class _Writer:
 
     def flush(self) -> None:
         """Flush standard output. Offsets are committed after that."""
+        unwritten, self._unwritten = memoryview(self._unwritten), bytearray()
+        while unwritten:  # an unbuffered stream may take only a part
+            unwritten = unwritten[self._out.write(unwritten) :]
         self._out.flush()
 
 

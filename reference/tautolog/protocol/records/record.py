@@ -142,13 +142,19 @@ def read_headers(buffer: Buffer, position: int, count: int, end: int) -> Headers
     """Decode `count` headers from `position` on. They must end at the `end` of the record."""
     headers: Headers = []
     for _ in range(count):
-        length, start = read_varint(buffer, position)
+        if position < end and not (short := buffer[position]) & 0x81:  # one byte, and not negative
+            length, start = short >> 1, position + 1
+        else:
+            length, start = read_varint(buffer, position)
         position = start + length
         if length < 0 or position > end:
             raise RecordsError("a header's name runs past the end of its record")
-        name = bytes(buffer[start:position]).decode(errors="replace")
-        length, start = read_varint(buffer, position)
-        position = max(start, start + length)
+        name = str(buffer[start:position], "utf-8", "replace")
+        if position < end and not (short := buffer[position]) & 0x81:
+            length, start = short >> 1, position + 1
+        else:
+            length, start = read_varint(buffer, position)
+        position = start + length if length > 0 else start
         if length < -1 or position > end:
             raise RecordsError("a header's value runs past the end of its record")
         headers.append((name, bytes(buffer[start:position]) if length >= 0 else None))
