@@ -5,14 +5,14 @@ records do. Each change has a higher revision, and a start takes the copy with t
 
 A copy is one JSON document with the whole state, followed by one line for each later change. So a change costs one
 append, whatever the number of schemas. A start and an orderly stop merge the lines into the document. A last line
-without its end was never acknowledged, and is dropped.
+that lacks its end, or has the zeros of an unwritten block, was never acknowledged, and is dropped.
 """
 
 from __future__ import annotations
 
 import json
 import logging
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from functools import cache
 from pathlib import Path
@@ -35,20 +35,20 @@ class SchemaFiles:
     def __init__(self, nodes: Sequence[Path]) -> None:
         self._paths = [node / SCHEMAS / "schemas.json" for node in nodes]
         self._revision = 0
-        self._current: set[Path] = set()
-        """The copies that end with the latest revision, so that the next one can be appended."""
-        self._has_lines = False
+        self._sizes: dict[Path, int] = {}
+        """Of the copies that end with the latest revision. One with another size was overwritten, as by a restore."""
+        self._needs_merge = False
 
     def load(self, store: Store) -> None:
         """Fill an empty store. Raises `ValueError` for a damaged copy, because it may have schemas that the others lack."""
-        copies = {path: _read(path) for path in self._paths}
-        newest = max(copies.values(), key=_revision)
-        self._revision = _revision(newest)
-        for change in newest:
+        copies = [_read(path) for path in self._paths]
+        newest = max(copies, key=lambda copy: copy.revision)
+        self._revision = newest.revision
+        for change in newest.changes:
             change.apply(store)
         store.commit()
-        if any(len(copy) > 1 or _revision(copy) < self._revision for copy in copies.values()):
-            self._replace_all(store)
+        self._needs_merge = any(copy.has_lines or copy.revision < self._revision for copy in copies)
+        self.merge(store)
 
     def save(self, store: Store) -> None:
         """Make the changes of the store durable. Raises `OSError`, and undoes them, if no copy was written.
@@ -70,33 +70,30 @@ class SchemaFiles:
 
     def merge(self, store: Store) -> None:
         """Leave each copy as one document."""
-        if self._has_lines:
-            self._replace_all(store)
-
-    def _replace_all(self, store: Store) -> None:
-        with suppress(OSError):  # it is in the log, and the copies still have each acknowledged change
-            self._write(store, None)
+        if self._needs_merge:
+            with suppress(OSError):  # it is in the log, and the copies still have each acknowledged change
+                self._write(store, None)
 
     def _write(self, store: Store, line: bytes | None) -> None:
         """Append the line to the current copies, and replace the others. Without a line, replace all."""
         document = cache(lambda: _document(store, self._revision))
-        appendable, self._current = self._current, set()
-        self._has_lines = line is not None
+        sizes, self._sizes = self._sizes, {}
         failures = []
         for path in self._paths:
             try:
-                if line is None or path not in appendable or not path.exists():
-                    _replace(path, document)
-                else:
+                if line is not None and path.exists() and path.stat().st_size == sizes.get(path):
                     _append(path, line)
+                    self._sizes[path] = sizes[path] + len(line)
+                else:
+                    _replace(path, document())
+                    self._sizes[path] = len(document())
             except OSError as error:
                 _log.warning(
                     "the schema registry cannot save its schemas in %s: %s; check the disk", path, error.strerror
                 )
                 failures.append(error)
-            else:
-                self._current.add(path)
-        if not self._current:
+        self._needs_merge = line is not None or bool(failures)
+        if not self._sizes:
             raise failures[0]
 
 
@@ -121,24 +118,35 @@ class _Change(NamedTuple):
         return json.dumps(self._asdict() | {"versions": versions}).encode() + b"\n"
 
 
-def _revision(copy: list[_Change]) -> int:
-    return copy[-1].revision if copy else 0
+class _Copy(NamedTuple):
+    """The document is the first of the `changes`. `has_lines` also counts an incomplete line."""
+
+    changes: list[_Change]
+    has_lines: bool
+
+    @property
+    def revision(self) -> int:
+        return self.changes[-1].revision if self.changes else 0
 
 
-def _read(path: Path) -> list[_Change]:
-    """Return the changes in a copy. Its document is the first one."""
+def _read(path: Path) -> _Copy:
     try:
-        return list(_changes(path.read_bytes()))
+        text = path.read_bytes().decode("utf-8-sig").lstrip()
+        document, end = json.JSONDecoder().raw_decode(text)
+        lines = [line for line in text[end:].splitlines(keepends=True) if line.strip()]
+        has_lines = bool(lines)
+        if lines and ("\0" in lines[-1] or not lines[-1].endswith("\n")):
+            _log.warning("the schema registry drops the incomplete last line of %s", path)
+            lines.pop()
+        return _Copy(list(_changes(document, lines)), has_lines)
     except FileNotFoundError:
-        return []
+        return _Copy([], has_lines=False)
     except (ValueError, KeyError, TypeError) as error:
         advice = "restore it, or move it away to start without it"
         raise ValueError(f"{path} cannot be read ({error}): {advice}") from None
 
 
-def _changes(data: bytes) -> Iterator[_Change]:
-    text = data.decode("utf-8-sig").lstrip()
-    document, end = json.JSONDecoder().raw_decode(text)
+def _changes(document: dict[str, Any], lines: list[str]) -> Iterator[_Change]:
     if document["format"] not in (1, FORMAT):
         raise ValueError("it was written by a newer Tautolog")
     versions = [_version(**fields) for fields in document["versions"]]
@@ -148,8 +156,10 @@ def _changes(data: bytes) -> Iterator[_Change]:
     normalize = dict(document.get("normalize", {}))
     places = [((version.subject, version.number), version) for version in versions]
     yield _Change(document["revision"], places, list(levels.items()), list(normalize.items()))
-    for line in filter(str.strip, text[end:].split("\n")[:-1]):
+    for revision, line in enumerate(lines, document["revision"] + 1):
         change = _Change(**json.loads(line))
+        if change.revision != revision:
+            raise ValueError(f"revision {revision} is missing")
         rows: Any = change.versions
         yield change._replace(
             versions=[((subject, number), fields and _version(**fields)) for subject, number, fields in rows]
@@ -175,11 +185,11 @@ def _append(path: Path, line: bytes) -> None:
         full_sync(file.fileno())
 
 
-def _replace(path: Path, document: Callable[[], bytes]) -> None:
+def _replace(path: Path, document: bytes) -> None:
     path.parent.mkdir(exist_ok=True)
     sync_name(path.parent)
     with path.with_suffix(".new").open("wb") as file:
-        file.write(document())
+        file.write(document)
         file.flush()
         full_sync(file.fileno())
     path.with_suffix(".new").replace(path)

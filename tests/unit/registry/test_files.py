@@ -130,3 +130,46 @@ def test_cost_of_a_registration_does_not_grow_with_the_number_of_schemas(tmp_pat
     registry.register("First")
     costs = [cost(f"Event{number:03}") for number in range(100)]
     assert costs[-1] == pytest.approx(costs[1], rel=0.02)
+
+
+@pytest.mark.parametrize("tail", [b'{"revision": 2, "ver', b"\0" * 30, b"\0" * 30 + b'"normalize": []}\n'])
+def test_start_removes_what_a_power_failure_has_left_of_an_append(tmp_path, tail, caplog):
+    Started(tmp_path).register("A")
+    document = file_of(tmp_path).read_bytes()
+    file_of(tmp_path).write_bytes(document + tail)
+    assert Started(tmp_path).ask("GET /subjects") == ["A"]
+    assert file_of(tmp_path).read_bytes() == document
+    assert "incomplete last line" in caplog.text
+
+
+@pytest.mark.parametrize("kept_lines", [0, 1])
+def test_copy_that_was_overwritten_beside_a_running_registry_loses_no_schema(tmp_path, kept_lines):
+    registry = Started(tmp_path)
+    for name in "AB":
+        registry.register(name)
+    lines = file_of(tmp_path).read_bytes().splitlines(keepends=True)
+    file_of(tmp_path).write_bytes(b"".join(lines[:kept_lines]))
+    registry.register("C")
+    assert Started(tmp_path).ask("GET /subjects") == ["A", "B", "C"]
+
+
+def test_copy_with_a_missing_line_is_named(tmp_path):
+    registry = Started(tmp_path)
+    for name in "ABC":
+        registry.register(name)
+    document, _, last = file_of(tmp_path).read_bytes().splitlines(keepends=True)
+    file_of(tmp_path).write_bytes(document + last)
+    with pytest.raises(ValueError, match="revision 2 is missing"):
+        Started(tmp_path)
+
+
+def test_stop_merges_the_lines_that_the_start_could_not_merge(tmp_path):
+    crashed = Started(tmp_path)
+    for name in "AB":
+        crashed.register(name)
+    obstacle = file_of(tmp_path).with_suffix(".new")
+    obstacle.mkdir()
+    registry = Started(tmp_path)
+    obstacle.rmdir()
+    registry.files.merge(registry.store)
+    assert len(json.loads(file_of(tmp_path).read_bytes())["versions"]) == 2
