@@ -17,6 +17,7 @@ EXTRAS = tomllib.loads((ROOT / "pyproject.toml").read_text("utf-8"))["project"][
 TARGETS = re.findall(r"^([a-z-]+):", (ROOT / "Makefile").read_text("utf-8"), re.MULTILINE)
 HEADERS = {
     "tautolog.id",
+    "tautolog.id.pass",
     "tautolog.id.record",
     "tautolog.attempt",
     "tautolog.timestamp",

@@ -94,3 +94,4 @@ def test_upgrade_and_rollback_under_traffic_lose_nothing(broker, empty_redis, tm
     for number in map(str, range(PARTITIONS)):
         tokens = [int(token) for _, partition, token in calls() if partition == number]
         assert tokens == sorted(tokens)
+    assert [log.name for log in tmp_path.glob("*.log") if "different stores" in log.read_text()] == []

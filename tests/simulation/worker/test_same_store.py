@@ -10,7 +10,7 @@ from aiokafka import AIOKafkaProducer
 from support.sizes import seeds
 from tautolog.testing import simulated
 from tautolog.worker import Worker, WorkerError
-from tautolog.worker.group.same_store import Verdict, judge
+from tautolog.worker.group.same_store import Verdict, compare_stores
 from tautolog.worker.store.retrying import RetryingStore
 
 KAFKA = {"session_timeout_ms": 6000, "heartbeat_interval_ms": 1000}
@@ -104,7 +104,7 @@ async def test_newcomer_waits_while_the_store_of_the_group_does_not_respond(worl
 
 @pytest.mark.slow
 @simulated(seeds=seeds(1, 5), faults=())
-async def test_static_member_is_judged_at_each_restart(world):
+async def test_static_member_is_checked_at_each_restart(world):
     group = await Group(world).prepare()
     group.start("senior", group.redis.url, group_instance_id="1")
     await group.send()
@@ -138,7 +138,7 @@ async def test_newcomer_with_a_copy_of_the_file_stops_and_one_on_a_shared_volume
 def test_file_on_a_shared_volume_is_told_from_a_copy_by_its_reports(reports, verdict):
     senior = said("id one", since=1) | {"worker": "a", "reports": ["a"]}
     newcomer = said("id another") | {"worker": "b", "reports": reports}
-    assert judge({"senior": senior, "newcomer": newcomer}).get("newcomer") == verdict
+    assert compare_stores({"senior": senior, "newcomer": newcomer}).get("newcomer") == verdict
 
 
 def said(*names, since=None, is_current=True, needs_leases=True):
@@ -164,8 +164,8 @@ def said(*names, since=None, is_current=True, needs_leases=True):
     ],
 )
 def test_only_a_proved_difference_stops_a_worker(senior, newcomer, verdict):
-    assert judge({"senior": senior, "newcomer": newcomer}) == ({"newcomer": verdict} if verdict else {})
+    assert compare_stores({"senior": senior, "newcomer": newcomer}) == ({"newcomer": verdict} if verdict else {})
 
 
 def test_majority_decides_among_workers_that_start_together():
-    assert judge({"a": said("wrong "), "b": said("right "), "c": said("right ")}) == {"a": Verdict.STOP}
+    assert compare_stores({"a": said("wrong "), "b": said("right "), "c": said("right ")}) == {"a": Verdict.STOP}

@@ -56,7 +56,9 @@ class CommitFormat(NamedTuple):
         [True, False, False, False]
         """
         theirs, ours = mark_of(metadata).rpartition(" "), self.mark.rpartition(" ")
-        return self.cluster_id is not None and self.mark != MARK and theirs[0] == ours[0] and theirs[2] != ours[2]
+        if self.cluster_id is None:  # with "inbox", the last word is no topic id
+            return False
+        return self.mark != MARK and theirs[0] == ours[0] and theirs[2] != ours[2]
 
 
 def mark_of(metadata: str | None) -> str:

@@ -22,7 +22,7 @@ from attrs import define
 
 from tautolog import __version__
 from tautolog.worker.group.assignors import MemberAssignment, MemberSubscription
-from tautolog.worker.group.same_store import StoreIdentity, Verdict, judge
+from tautolog.worker.group.same_store import StoreIdentity, Verdict, compare_stores
 
 log = logging.getLogger("tautolog.worker")
 
@@ -95,7 +95,7 @@ class Handovers:
 def needs_verdict(inherited: MemberAssignment, subscriptions: Iterable[MemberSubscription]) -> bool:
     """Whether the leader must compare the stores again. A restarted static member inherits without a rebalance."""
     said = {str(number): _take_announcement(subscription) for number, subscription in enumerate(subscriptions)}
-    return bool(_verdict_in(inherited.user_data) or judge(said))
+    return bool(_verdict_in(inherited.user_data) or compare_stores(said))
 
 
 def _verdict_in(user_data: bytes) -> Verdict | None:
@@ -115,7 +115,7 @@ class _Assignor:
 
     def assign(self, cluster: Any, members: Mapping[str, Any]) -> Any:
         said = {member: _take_announcement(one) for member, one in members.items()}
-        kept_out = {member: MemberAssignment(0, [], verdict.value) for member, verdict in judge(said).items()}
+        kept_out = {member: MemberAssignment(0, [], verdict.value) for member, verdict in compare_stores(said).items()}
         accepted = {member: subscription for member, subscription in members.items() if member not in kept_out}
         return {**self._assign(cluster, accepted, said), **kept_out}
 

@@ -1,7 +1,7 @@
 """Keeps a worker with another store out of a group that needs leases, because leases count only within one store.
 
 Each store has a random id, as a recorded fact. A URL cannot tell stores apart, because each machine has a `localhost`
-and the same paths. Each member announces the id when it joins, and the leader compares them (`judge`):
+and the same paths. Each member announces the id when it joins, and the leader compares them:
 
 * The group's store is that of the member which has worked in it longest. Among newcomers alone, the majority decides.
 * A member that needs leases, and is not known to have that store, gets no partition. It joins again after a while.
@@ -84,14 +84,14 @@ async def _numbers_for_0_13(store: RetryingStore, number: int) -> list[str]:
     return [str(numbers.start) for numbers in (await store.load([NUMBERS_OF_0_13]))[NUMBERS_OF_0_13].finished]
 
 
-def judge(members: Mapping[str, Announcement]) -> dict[str, Verdict]:
+def compare_stores(members: Mapping[str, Announcement]) -> dict[str, Verdict]:
     """Return the verdicts of the members that get no partition.
 
     >>> senior = {"store": ["a "], "is_current": True, "since": 100.0}
     >>> newcomer = {"store": ["b "], "is_current": True, "since": None, "needs_leases": True, "waits": 0}
-    >>> judge({"senior": senior, "newcomer": newcomer})["newcomer"].name
+    >>> compare_stores({"senior": senior, "newcomer": newcomer})["newcomer"].name
     'WAIT'
-    >>> judge({"senior": senior, "newcomer": newcomer | {"waits": 1}})["newcomer"].name
+    >>> compare_stores({"senior": senior, "newcomer": newcomer | {"waits": 1}})["newcomer"].name
     'STOP'
     """
     workers = {member: said for member, said in members.items() if "store" in said}

@@ -72,6 +72,9 @@ def start(
             below,
             message=f"the store has lost the effects of {name} from {below} to {committed - 1}: they are processed again",
         )
+    if inbox and below is None and committed:
+        why = "the effects of earlier messages are not in this store"
+        return Start(committed, message=f"the store has no progress of {name}: continuing at {committed}; {why}")
     return Start(committed)
 
 
