@@ -1,7 +1,8 @@
-"""The features that ask a leader about its log, and compare the response with what clients have seen before they asked.
+"""The features that ask a leader about its log, and compare the response with what clients have seen before.
 
-Each request names the leader epoch, so a broker responds only while it leads in that epoch. It has all that was committed until then.
-A deposed leader may lack later records, so it is compared only with what clients have seen in its epoch or earlier.
+Each request names the leader epoch, so a broker responds only while it leads in that epoch. It has all that was
+committed until then. A deposed leader may lack later records, so it is compared only with what clients have seen in its
+epoch or earlier.
 """
 
 from __future__ import annotations
@@ -34,6 +35,7 @@ from tautolog.testing.stateful.model.records import RecordsModel, SentRecord
 from tautolog.testing.stateful.model.violations import Violation
 
 MAX_TIMESTAMP: Final = -3
+READ_COMMITTED: Final = 1
 _ISOLATION: Final = ("read_uncommitted", "read_committed")
 
 
@@ -45,16 +47,16 @@ class _OfOffsets(ScriptedFeature):
     ) -> Script[ListOffsetsPartitionResponse | None]:
         topic, epoch = self._name_prefix + place[0], state.leader_epoch
         body = requests.list_offsets(topic, timestamp, place[1], epoch=epoch, isolation_level=isolation)
-        found: ListOffsetsPartitionResponse | None = yield from self._ask_about(state.leader_id, body)
-        return found
+        response: ListOffsetsPartitionResponse | None = yield from self._ask_about(state.leader_id, body)
+        return response
 
 
 class OffsetsByTime(_OfOffsets):
-    """ListOffsets for a time, for the highest timestamp, and for both ends. The timestamps of the workload are out of order."""
+    """ListOffsets for a time, for the highest timestamp, and for both ends. The workload's timestamps are unordered."""
 
     name = "offsets by time"
     needs: ClassVar = {keys.METADATA: 7, keys.LIST_OFFSETS: 4}
-    _MOST_AHEAD_MS: Final = 500
+    _MAX_AHEAD_MS: Final = 500
     """Timestamps are never too early, because the model counts the age of a record from its send."""
 
     def _begin(self) -> None:
@@ -62,41 +64,56 @@ class OffsetsByTime(_OfOffsets):
         """The records below a last stable offset whose transactions were open. Only a timeout may have ended those."""
 
     def producer_started(self, producer: RecordedProducer) -> None:
-        producer.clock_ahead_ms = lambda: self._chance.below(self._MOST_AHEAD_MS)
+        producer.clock_ahead_ms = lambda: self._chance.below(self._MAX_AHEAD_MS)
 
     def _act(self) -> Script[None]:
-        (place, state), isolation = self._any_partition(), self._chance.below(2)
+        place, state = self._any_partition()
+        isolation = self._chance.below(2)
         records = self._model.records
-        if (end := (yield from self._list(place, state, LATEST, isolation))) is None:
+        end = yield from self._list(place, state, LATEST, isolation)
+        if end is None:
             return
         asked = f"ListOffsets of {self._client_name} with {_ISOLATION[isolation]} on broker {state.leader_id}"
         known = [sent for offset, sent in records.log(place).items() if offset < end.offset]
-        for sent in known if isolation else ():
-            # The last stable offset is never below the start of the log, which may be inside an open transaction.
-            if sent.transaction is not None and sent.transaction.state == "open" and not records.may_have_expired(sent):
-                self._passed.setdefault(sent, f"{asked} got the end {end.offset}")
+        if isolation == READ_COMMITTED:
+            self._note_open_transactions(known, f"{asked} got the end {end.offset}")
         if not known or not records.keeps_timestamps(place[0]):
             return
-        timestamp = _time_of(self._chance.pick(known[-self._chance.pick((5, 50, len(known))) :])) + self._chance.below(
-            2
-        )
-        if self._one_in(4):
-            has_max = self._session.admin.offer.versions[keys.LIST_OFFSETS][1] >= 7
-            timestamp = self._chance.pick((EARLIEST, MAX_TIMESTAMP if has_max else 0))
-        if (found := (yield from self._list(place, state, timestamp, isolation))) is None:
+        timestamp = self._draw_timestamp(known)
+        response = yield from self._list(place, state, timestamp, isolation)
+        if response is None:
             return
         if timestamp == EARLIEST:
-            records.begins_at(place, found.offset)
+            records.begins_at(place, response.offset)
             return
         self.uses += 1
         self._model.violations.tested("wrong-lookup", "lookups")
-        if finding := wrong_lookup(records, place, timestamp, found, known):
+        if finding := wrong_lookup(records, place, timestamp, response, known):
             self._violated("wrong-lookup", f"{asked} {finding}", place)
 
+    def _note_open_transactions(self, below_stable_offset: list[SentRecord], text: str) -> None:
+        for sent in below_stable_offset:
+            is_open = sent.transaction is not None and sent.transaction.state == "open"
+            # The last stable offset is never below the start of the log, which may be inside an open transaction.
+            if is_open and not self._model.records.may_have_expired(sent):
+                self._passed.setdefault(sent, text)
+
+    def _draw_timestamp(self, known: list[SentRecord]) -> int:
+        """Mostly the time of a record, or a millisecond more. Recent records are more likely."""
+        candidates = known[-self._chance.pick((5, 50, len(known))) :]
+        timestamp = _time_of(self._chance.pick(candidates)) + self._chance.below(2)
+        if not self._one_in(4):
+            return timestamp
+        _, max_version = self._session.admin.offer.versions[keys.LIST_OFFSETS]
+        other = MAX_TIMESTAMP if max_version >= 7 else 0
+        return self._chance.pick((EARLIEST, other))
+
     def pending(self) -> Violation | None:
+        """Report each passed transaction that has committed later. The model gets these, so nothing is returned."""
         for sent, text in self._passed.items():
             if sent.transaction is not None and sent.transaction.status == "ok":
-                problem = f"{text} of {key_of(sent.place)} while record {sent.number} at offset {sent.offset} was in an open transaction"
+                record = f"record {sent.number} at offset {sent.offset}"
+                problem = f"{text} of {key_of(sent.place)} while {record} was in an open transaction"
                 suspicions = sent.transaction.if_visible() + sent.transaction.if_missing()
                 self._violated("wrong-offset", problem, sent.place, suspicions)
         return None
@@ -106,39 +123,47 @@ def wrong_lookup(
     records: RecordsModel,
     place: TopicPartition,
     timestamp: int,
-    found: ListOffsetsPartitionResponse,
+    response: ListOffsetsPartitionResponse,
     known: list[SentRecord],
 ) -> str:
     """What is wrong with the result of a search by time among the `known` records, or an empty text."""
     wanted = "the highest timestamp" if timestamp == MAX_TIMESTAMP else f"the time {timestamp}"
-    text = f"got offset {found.offset} of {key_of(place)} with the timestamp {found.timestamp} for {wanted}"
-    problem = _problem(records, place, timestamp, found, known)
-    return problem and f"{text}, {problem}"
+    got = f"got offset {response.offset} of {key_of(place)} with the timestamp {response.timestamp} for {wanted}"
+    named = records.log(place).get(response.offset)
+    if named is not None and _time_of(named) != response.timestamp:
+        return f"{got}, but record {named.number} is there with the timestamp {_time_of(named)}"
+    if response.offset >= 0 and response.timestamp < timestamp:
+        return f"{got}, which is earlier"
+    if missed := _missed_record(records, place, _better_results(known, timestamp, response), response):
+        return f"{got}, but record {missed.number} is at offset {missed.offset} with the timestamp {_time_of(missed)}"
+    return ""
 
 
-def _problem(
-    records: RecordsModel,
-    place: TopicPartition,
-    timestamp: int,
-    found: ListOffsetsPartitionResponse,
-    known: list[SentRecord],
-) -> str:
-    there = records.log(place).get(found.offset)
-    if there is not None and _time_of(there) != found.timestamp:
-        return f"but record {there.number} is there with the timestamp {_time_of(there)}"
-    if found.offset >= 0 and found.timestamp < timestamp:
-        return "which is earlier"
-    if timestamp == MAX_TIMESTAMP:  # there is no offset if that record is not committed yet
-        better = [sent for sent in known if found.offset >= 0 and _time_of(sent) > found.timestamp]
-    else:
-        better = [sent for sent in known if _time_of(sent) >= timestamp and not 0 <= found.offset <= (sent.offset or 0)]
-    kept = [sent for sent in better if sent.is_durable and not records.may_be_removed(sent)]
+def _better_results(
+    known: list[SentRecord], timestamp: int, response: ListOffsetsPartitionResponse
+) -> list[SentRecord]:
+    """The records that the search should have preferred, if the log still has them."""
+    has_result = response.offset >= 0
+    if timestamp == MAX_TIMESTAMP:
+        if not has_result:  # the record with that timestamp is not committed yet
+            return []
+        return [sent for sent in known if _time_of(sent) > response.timestamp]
+    late_enough = [sent for sent in known if _time_of(sent) >= timestamp]
+    if not has_result:
+        return late_enough
+    return [sent for sent in late_enough if (sent.offset or 0) < response.offset]
+
+
+def _missed_record(
+    records: RecordsModel, place: TopicPartition, better: list[SentRecord], response: ListOffsetsPartitionResponse
+) -> SentRecord | None:
+    """The first of the better results that the log must still have."""
     # Apache Kafka searches only the first segment that has had such a timestamp, even one before the log's start.
     # After DeleteRecords, that may be a marker or a record that no client has seen.
-    may_miss = records.deleted_below(place) > 0 or any(map(records.may_have_expired, better))
-    if not kept or (found.offset < 0 and may_miss):
-        return ""
-    return f"but record {kept[0].number} is at offset {kept[0].offset} with the timestamp {_time_of(kept[0])}"
+    may_find_nothing = records.deleted_below(place) > 0 or any(map(records.may_have_expired, better))
+    if response.offset < 0 and may_find_nothing:
+        return None
+    return next((sent for sent in better if sent.is_durable and not records.may_be_removed(sent)), None)
 
 
 def _time_of(sent: SentRecord) -> int:
@@ -146,7 +171,7 @@ def _time_of(sent: SentRecord) -> int:
 
 
 class LeaderEpochs(_OfOffsets):
-    """What consumers rely on to notice a truncation (KIP-320), and that the end of a partition never goes back (KIP-207)."""
+    """What lets consumers notice a truncation (KIP-320), and that the end of a partition never goes back (KIP-207)."""
 
     name = "leader epochs"
     needs: ClassVar = {keys.METADATA: 7, keys.LIST_OFFSETS: 5, keys.OFFSET_FOR_LEADER_EPOCH: 3}
@@ -161,20 +186,25 @@ class LeaderEpochs(_OfOffsets):
         consumer.node.after_response.append(partial(self._responded, consumer))
 
     def _responded(self, consumer: RecordedConsumer, request: Request, response: Any) -> None:
-        for entry in response.responses if request.key == keys.FETCH and not isinstance(response, Failure) else ():
+        if request.key != keys.FETCH or isinstance(response, Failure):
+            return
+        for entry in response.responses:
             for part in entry.partitions:
                 try:
                     fetched = list(batches(part.records or b""))
                 except RecordsError:  # the consumer reports it
                     continue
                 place = self._topic_of(consumer, entry), part.partition_index
-                for batch in fetched if place in self._background.places else ():
+                if place not in self._background.places:
+                    continue
+                for batch in fetched:
                     self._fetched(consumer.name, place, batch.leader_epoch, batch.base_offset, batch.last_offset)
 
     def _fetched(self, client: str, place: TopicPartition, epoch: int, first: int, last: int) -> None:
         spans = self._spans[place]
-        known = spans.get(epoch, (first, last))
-        if epoch < 0 or spans.get(epoch) == (span := (min(first, known[0]), max(last, known[1]))):
+        known_first, known_last = spans.get(epoch, (first, last))
+        span = min(first, known_first), max(last, known_last)
+        if epoch < 0 or spans.get(epoch) == span:
             return
         spans[epoch] = span
         for other, (its_first, its_last) in spans.items():
@@ -185,17 +215,22 @@ class LeaderEpochs(_OfOffsets):
                 )
 
     def _act(self) -> Script[None]:
-        (place, state), isolation = self._any_partition(), self._chance.below(2)
-        # Without a deposed leader, the end also covers each record that a client has seen. A removed replica hears late of that.
+        place, state = self._any_partition()
+        isolation = self._chance.below(2)
+        # Without a deposed leader, the end also covers each record that a client has seen. A removed replica hears late
+        # that it is deposed.
         is_current = self._model.faults.no_broker_is_stale and "reassignments" not in self._style.features
-        seen = self._model.records.known_end(place) if is_current and not isolation else 0
-        if state.leader_epoch < 0 or (end := (yield from self._list(place, state, LATEST, isolation))) is None:
+        seen = self._model.records.known_end(place) if is_current and isolation != READ_COMMITTED else 0
+        if state.leader_epoch < 0:
+            return
+        end = yield from self._list(place, state, LATEST, isolation)
+        if end is None:
             return
         asked = f"of {self._client_name} on broker {state.leader_id} in leader epoch {state.leader_epoch}"
         ends = self._ends[place, isolation]
-        earlier = max((offset for epoch, offset in ends.items() if epoch <= state.leader_epoch), default=0)
+        earlier = max([seen, *(offset for epoch, offset in ends.items() if epoch <= state.leader_epoch)])
         self._model.violations.tested("wrong-offset", "ends of partitions")
-        if end.offset < (earlier := max(earlier, seen)):
+        if end.offset < earlier:
             text = f"ListOffsets {asked} with {_ISOLATION[isolation]} got the end {end.offset} of {key_of(place)}"
             self._violated("wrong-offset", f"{text}, after it had reached {earlier}", place)
         ends[state.leader_epoch] = end.offset
@@ -216,18 +251,21 @@ class LeaderEpochs(_OfOffsets):
         epoch = self._chance.between(min(spans), state.leader_epoch)
         wanted = OffsetForLeaderPartition(place[1], state.leader_epoch, epoch)
         body = OffsetForLeaderEpochRequest(-1, [OffsetForLeaderTopic(self._name_prefix + place[0], [wanted])])
-        if (found := (yield from self._ask_about(state.leader_id, body))) is None:
+        response = yield from self._ask_about(state.leader_id, body)
+        if response is None:
             return
         self.uses += 1
         self._model.violations.tested("wrong-epoch", "ends of epochs")
         # Where a log has lost the first records of an epoch, a replica may know only a later start of it.
         is_whole = not self._model.records.why_shortened(place[0])
         for other, (first, last) in spans.items():
-            is_wrong = found.end_offset <= last if other <= epoch else is_whole and found.end_offset > first
-            if is_wrong or found.leader_epoch > epoch or (is_whole and found.leader_epoch < other <= epoch):
-                text = (
-                    f"OffsetForLeaderEpoch {asked} got epoch {found.leader_epoch} and the end {found.end_offset} for epoch {epoch} "
-                    f"of {key_of(place)}, but consumers have got the offsets {first} to {last} with epoch {other}"
+            ends_too_early = other <= epoch and response.end_offset <= last
+            ends_too_late = other > epoch and is_whole and response.end_offset > first
+            skips_an_epoch = is_whole and response.leader_epoch < other <= epoch
+            if ends_too_early or ends_too_late or skips_an_epoch or response.leader_epoch > epoch:
+                got = f"got epoch {response.leader_epoch} and the end {response.end_offset} for epoch {epoch}"
+                seen = f"consumers have got the offsets {first} to {last} with epoch {other}"
+                self._violated(
+                    "wrong-epoch", f"OffsetForLeaderEpoch {asked} {got} of {key_of(place)}, but {seen}", place
                 )
-                self._violated("wrong-epoch", text, place)
                 return
