@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator
 
 from benchmarks.growth_scenarios.cluster import CHECK_MS, Cluster
+from tautolog.core.repair.removed_files import PASS_MS, TURN_MS
 from tautolog.protocol.messages.describe_producers import DescribeProducersRequest, TopicRequest
 from tautolog.protocol.messages.fetch import PartitionData
 from tautolog.protocol.messages.init_producer_id import InitProducerIdRequest
@@ -35,6 +36,8 @@ def segments(cluster: Cluster, size: int) -> Iterator[str]:
     yield "use"
     assert read(cluster)
     assert _offsets(cluster, [*times, MAX_TIMESTAMP]) == [*range(size), size - 1]
+    yield "check"
+    cluster.run(PASS_MS + TURN_MS)
     yield "hand over"
     cluster.crash(PLACE)
     yield "load"

@@ -127,6 +127,37 @@ def test_removed_segment_of_the_metadata_log_is_written_again():
     assert world.leader("other", 0) == 1
 
 
+@pytest.mark.parametrize("end", ["stop at once", "kill later"])
+def test_snapshot_replaces_a_segment_of_the_metadata_log_that_was_closed_and_removed(end):
+    world, files = written()
+    metadata_log = world.processes[1].broker.quorum.log.files
+    world.act(1, lambda broker: metadata_log.local.roll(broker.now))
+    world.create("other")
+    world.run(1000)
+    files.disk.storage.close()
+    unlink(files, [metadata_log.segments[0].log_path])
+    if end == "kill later":
+        world.run(PASS_MS + 2 * TURN_MS)
+    files.restart(cleanly=end == "stop at once")
+    assert (world.leader("other", 0), offsets(world), errors(world)) == (1, list(range(16)), [])
+
+
+@pytest.mark.parametrize("cleanly", [True, False])
+def test_removed_snapshot_keeps_a_producer_whose_batches_are_deleted(cleanly):
+    world = ModelledCluster(1, 1)
+    files = Files(world)
+    world.append(producer_id=9)
+    world.roll(1)
+    world.append()
+    world.delete_before(1)
+    files.restart()
+    unlink(files, files.ending_with(".snapshot"))
+    if not cleanly:
+        world.run(PASS_MS + TURN_MS)
+    files.restart(cleanly=cleanly)
+    assert world.send_batch(world.written[0].data) == 0
+
+
 def counting_checks(files, monkeypatch):
     """Return a list that gets each path in the log's folder whose name the broker looks for."""
     checked, named_size = [], files.disk.named_size
