@@ -6,12 +6,13 @@ The schemas, the classes and the values are drawn. The library of each format wr
 import base64
 import dataclasses
 import datetime as dt
+import functools
 import json
 import math
 import uuid
 from decimal import Decimal
 from io import BytesIO
-from typing import Any, Literal, NamedTuple, Union
+from typing import Annotated, Any, Literal, NamedTuple, Union
 
 import fastavro
 import jsonschema
@@ -374,3 +375,54 @@ def test_protobuf_bytes_stay_base64_for_the_types_that_expect_it():
     schema = f'syntax = "proto3"; import "google/protobuf/wrappers.proto"; message Picture {{ {fields} }}'
     decoded = decode("PROTOBUF", schema, b"\0\x0a\x03tea\x12\x03tea\x1a\x03tea\x22\x05\x0a\x03tea\x2a\x04dGVh")
     assert typed(Picture, decoded) == Picture(b"tea", "dGVh", b"tea", b"tea", b"dGVh")
+
+
+def from_base64(text):
+    return base64.b64decode(text)
+
+
+def starts_with_t(data):
+    assert data.startswith(b"t")
+    return data
+
+
+@pytest.mark.parametrize(
+    ("label", "hint", "expected"),
+    [
+        ("", pydantic.SecretBytes, pydantic.SecretBytes(b"tea")),
+        ("", Annotated[bytes, pydantic.AfterValidator(lambda data: data)], b"tea"),
+        ("", Annotated[bytes, pydantic.BeforeValidator(lambda data: data), pydantic.Field(max_length=3)], b"tea"),
+        ("", Annotated[bytes, pydantic.AfterValidator(starts_with_t), pydantic.AfterValidator(bytes)], b"tea"),
+        ("", Annotated[bytes, pydantic.BeforeValidator(from_base64)], b"tea"),
+        ("", Annotated[bytes | None, pydantic.AfterValidator(from_base64)], b"tea"),
+        ("repeated", Annotated[list[bytes], pydantic.AfterValidator(lambda items: items * 2)], [b"tea"] * 2),
+        ("repeated", Annotated[list[bytes], pydantic.AfterValidator(lambda x: [*map(base64.b64decode, x)])], [b"tea"]),
+    ],
+    ids=range(8),
+)
+def test_protobuf_bytes_are_decoded_once_with_or_without_the_help_of_a_validator(label, hint, expected):
+    decoded = decoded_picture(label)
+    assert typed(as_model("Picture", {"data": hint}, {}), decoded).data == expected
+
+
+@functools.cache
+def decoded_picture(label):
+    return decode("PROTOBUF", f'syntax = "proto3"; message Picture {{ {label} bytes data = 1; }}', b"\0\x0a\x03tea")
+
+
+@pytest.mark.parametrize(
+    ("base", "name", "number", "hint"),
+    [
+        ("long", "timestamp-nanos", 10**9, dt.datetime),
+        ("long", "local-timestamp-nanos", 86_400, dt.date),
+        ("int", "date", 2**31 - 1, dt.datetime),
+        ("int", "date", 8_640_000, dt.date),
+    ],
+)
+def test_time_that_stays_a_number_is_not_taken_for_seconds(base, name, number, hint):
+    written = BytesIO()
+    fastavro.schemaless_writer(written, "long", number)
+    decoded = decode("AVRO", json.dumps({"type": base, "logicalType": name}), written.getvalue())
+    with pytest.raises(Reject, match="read it as an int"):
+        typed(hint, decoded)
+    assert typed(hint | int, decoded) == typed(pydantic.StrictInt, decoded) == json.loads(decoded.json) == number

@@ -20,7 +20,7 @@ from hypothesis import strategies as st
 from pydantic import AliasChoices, AliasPath, ConfigDict, Field, computed_field
 from pydantic.alias_generators import to_camel
 
-from support.classes import FAMILIES, as_attrs
+from support.classes import FAMILIES, as_attrs, as_dataclass
 from support.sizes import size
 from tautolog.client.schemas.values import DecodedContent
 from tautolog.worker import Reject
@@ -265,3 +265,65 @@ def test_member_of_a_union_arrives_as_its_class_or_is_refused(drawn, place):
     except Reject as error:
         read = error
     assert "fits both" in str(read) if isinstance(read, Reject) else read == value
+
+
+def test_whole_number_keeps_its_digits_as_an_int():
+    validator = Validator(tuple[int, float], {})
+    for text in ("9007199254740993.0", "9.007199254740993E15"):
+        assert validator.from_json(f"[{text}, 0.5]") == (9007199254740993, 0.5)
+    with pytest.raises(Reject, match="valid integer"):
+        validator.from_json("[9007199254740993.5, 0.5]")
+
+
+@pytest.mark.parametrize("decorate", [dataclasses.dataclass, pydantic.dataclasses.dataclass])
+def test_field_that_init_does_not_take_arrives_unless_the_class_computes_it(decorate):
+    @decorate
+    class Order:
+        net: int
+        id: uuid.UUID = dataclasses.field(init=False, default_factory=uuid.uuid4)
+        gross: int = dataclasses.field(init=False, default=0)
+
+        def __post_init__(self):
+            self.gross = 2 * self.net
+
+    validator, order = Validator(list[Order], {}), Order(3)
+    assert validator.from_json(encode([order])) == [order]
+    (foreign,) = validator.from_json(b'[{"net": 3, "id": "none of ours", "gross": 1}]')
+    assert (type(foreign.id), foreign.gross) == (uuid.UUID, 6)
+
+
+@pytest.mark.parametrize("keys", [(7, "7"), (None, "None"), (True, "true"), (DAY, "2026-01-01"), (-0.5, "-0.5")])
+def test_keys_that_become_the_same_text_are_refused(keys):
+    for value in (dict.fromkeys(keys), [Envelope(dict.fromkeys(keys))]):
+        with pytest.raises(TypeError, match="two keys"):
+            encode(value)
+    assert encode([{key: 1} for key in keys]).count(keys[1].encode()) == 2
+
+
+CENTS = Annotated[int, pydantic.PlainSerializer(lambda euros: euros * 100), pydantic.AfterValidator(lambda n: n // 100)]
+
+
+@pytest.mark.parametrize("family", [as_dataclass, as_attrs])
+@pytest.mark.parametrize(("hint", "value"), [(pydantic.Base64Bytes, b"tea, 1"), (list[CENTS] | None, [500])])
+def test_value_that_needs_the_serializer_of_its_annotation_is_refused(family, hint, value):
+    row = family("Row", {"field": hint}, {})(field=value)
+    for sent in (row, {"rows": [row]}, family("Outer", {"row": type(row)}, {})(row=row)):
+        with pytest.raises(TypeError, match=r"Row\.field would be read as another value"):
+            encode(sent)
+
+
+@pytest.mark.parametrize("family", [as_dataclass, as_attrs])
+def test_value_that_is_read_back_without_its_serializer_is_sent_as_it_is(family):
+    hints = {"day": Annotated[dt.date, pydantic.PlainSerializer(lambda day: day.year)], "other": "NotImported"}
+    assert encode(family("Row", hints, {})(day=DAY, other=1)) == b'{"day":"2026-01-01","other":1}'
+
+
+def test_dataclass_may_hold_the_encoded_form_that_a_model_takes():
+    cls = as_dataclass("Row", {"data": pydantic.Base64Bytes}, {})
+    assert Validator(cls, {}).from_json(encode(cls(data=b"dGVh"))).data == b"tea"
+
+
+def test_iterator_is_checked_like_a_list():
+    assert encode(iter([Tree(day=DAY, limit=math.inf)])) == encode([Tree(day=DAY, limit=math.inf)])
+    with pytest.raises(TypeError, match="SecretStr"):
+        encode(iter([pydantic.SecretStr("9f2c")]))

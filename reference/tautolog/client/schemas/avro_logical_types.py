@@ -14,6 +14,8 @@ from typing import Any, Final
 
 from fastavro.read import LOGICAL_READERS
 
+from tautolog.client.schemas.values import TimeNumber
+
 OWN: Final = "tautolog-"
 _MAX_SCALE: Final = 10_000
 """The text of a decimal has a digit for each unit of its scale."""
@@ -36,7 +38,7 @@ def _or_as_written(convert: Callable[..., Any], value: Any, *schemas: Any) -> An
     try:
         return convert(value, *schemas)
     except (ArithmeticError, LookupError, TypeError, ValueError):
-        return value
+        return TimeNumber(value) if isinstance(value, int) else value
 
 
 def _decimal(data: bytes, schema: Any, _reader: Any) -> decimal.Decimal | bytes:
@@ -61,6 +63,8 @@ def _register_all() -> None:
     conversions["bytes-decimal"] = conversions["fixed-decimal"] = _decimal
     conversions["int-time-millis"] = partial(_time, 1000)
     conversions["long-time-micros"] = partial(_time, 1)
+    for key in ("long-timestamp-nanos", "long-local-timestamp-nanos"):
+        conversions[key] = lambda number, *_: TimeNumber(number)
     for key, convert in conversions.items():
         kind, _, name = key.partition("-")
         register(kind, name, partial(_or_as_written, convert))

@@ -49,6 +49,12 @@ class Base64Text(str):
     __slots__ = ()
 
 
+class TimeNumber(int):
+    """A date or a time of Avro that Python cannot represent, in the unit of its schema."""
+
+    __slots__ = ()
+
+
 class DecodedContent(NamedTuple):
     """A decoded key or value.
 

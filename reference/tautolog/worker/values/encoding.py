@@ -3,10 +3,13 @@
 from __future__ import annotations
 
 from collections import deque
+from collections.abc import Iterator
 from functools import partial
 from typing import Any, Final
 
 import attrs
+
+from tautolog.worker.values.plain_parts import refuse_changed_parts
 
 _MASK: Final = "**********"
 """What pydantic writes in the place of a secret."""
@@ -27,8 +30,11 @@ def encode(value: object) -> bytes | None:
         return value.encode()
     from pydantic_core import PydanticSerializationError, to_json, to_jsonable_python  # noqa: PLC0415  # bytes need no pydantic
 
+    if isinstance(value, Iterator):  # the checks read it again
+        value = list(value)
     try:
         text = to_json(value, by_alias=True, inf_nan_mode="strings", fallback=_fields)  # JSON has no NaN
+        refuse_changed_parts(value)
         if _MASK.encode() in text:
             _refuse_masked_secrets(value)
         if b"null" in text:  # a model writes it for `inf` and `nan`, too, but keeps them in this form
@@ -52,8 +58,8 @@ def _refuse_masked_secrets(value: object) -> None:
             given = dump(_fields(given))
         if isinstance(given, Secret | SecretBytes | SecretStr) and written == _MASK:
             raise TypeError(
-                f"a {type(given).__name__} would be sent as stars: to send the secret, give its field a "
-                "field_serializer that returns get_secret_value(); to leave it out, use Field(exclude=True)"
+                f"a {type(given).__name__} would be sent as stars: to send the secret, send get_secret_value(), as from "
+                "a field_serializer of a pydantic model; to leave it out of a model, use Field(exclude=True)"
             )
         if isinstance(given, dict) and isinstance(written, dict):
             check([*given, *given.values()], [*written, *written.values()])

@@ -5,6 +5,8 @@
 | the record `shop.OrderCancelled` | `OrderPaid` or `OrderCancelled` | an `OrderCancelled`, also if both fit |
 | that record, from a union with `OrderPaid` | only `OrderPaid` | a refusal |
 | a `bytes` field of Protobuf | `bytes` | the bytes; `str` and `Base64Bytes` get Base64 |
+| that field | `bytes` with a validator | the bytes, unless the validator converts Base64 itself |
+| a time of Avro that stays a number | `datetime` or `date` | a refusal, because pydantic would guess its unit |
 
 A class need not have the name of its record. Names only exclude the classes that stand for another record.
 """
@@ -13,16 +15,18 @@ from __future__ import annotations
 
 import base64
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from functools import partial
 from typing import Any, cast
 
-from pydantic_core import core_schema
+from pydantic import SecretBytes
+from pydantic_core import ValidationError, core_schema
 
-from tautolog.client.schemas.values import Base64Text, NamedRecord, short_name
+from tautolog.client.schemas.values import Base64Text, NamedRecord, TimeNumber, short_name
 from tautolog.worker.values.core_schemas import (
     OBJECTS,
     Schema,
+    all_schemas,
     choices_of,
     class_of,
     declared_fields,
@@ -43,8 +47,12 @@ def for_registry_values(root: Schema) -> Schema:
             return _choosing_by_name(schema, named)
         if schema["type"] == "bytes":
             return _after(_from_base64, schema)
-        if schema["type"].startswith("function-") and _converts_base64(schema.get("schema")):
-            return {**schema, "schema": schema["schema"]["schema"]}  # the function may decode Base64 itself
+        if schema["type"] in {"datetime", "date"}:
+            return _after(_refuse_time_number, schema)
+        if schema["type"].startswith("function-") and _is_about_bytes(schema):
+            return core_schema.no_info_wrap_validator_function(
+                _decoded_once, _without_ref(schema), ref=schema.get("ref")
+            )
         return schema
 
     return cast("Schema", rewritten(root, change))
@@ -52,8 +60,11 @@ def for_registry_values(root: Schema) -> Schema:
 
 def _after(function: Callable[[Any], Any], schema: Schema) -> Schema:
     """The schema gets the result of the function. References to it must reach the function, too."""
-    inner: Any = {key: part for key, part in schema.items() if key != "ref"}
-    return core_schema.no_info_before_validator_function(function, inner, ref=schema.get("ref"))
+    return core_schema.no_info_before_validator_function(function, _without_ref(schema), ref=schema.get("ref"))
+
+
+def _without_ref(schema: Schema) -> Any:
+    return {key: part for key, part in schema.items() if key != "ref"}
 
 
 def _record_name(cls: type) -> str:
@@ -104,5 +115,50 @@ def _from_base64(value: Any) -> Any:
     return base64.b64decode(value) if type(value) is Base64Text else value
 
 
-def _converts_base64(schema: Schema | None) -> bool:
-    return schema is not None and schema["type"] == "function-before" and schema["function"]["function"] is _from_base64
+def _refuse_time_number(value: Any) -> Any:
+    if type(value) is TimeNumber and value != 0:  # zero is the epoch in each unit
+        raise ValueError("it is a time in nanoseconds or outside the years 1 to 9999, so read it as an int")
+    return value
+
+
+def _is_about_bytes(schema: Schema) -> bool:
+    """Whether it is for bytes or for a collection of them, and not for a class."""
+    kinds = {part["type"] for part, _ in all_schemas(schema, {})}
+    return "bytes" in kinds and kinds.isdisjoint({*OBJECTS, "definition-ref"})
+
+
+def _decoded_once(value: Any, validate: Callable[[Any], Any]) -> Any:
+    """A validator may expect Base64, so it gets that first. If it keeps or refuses this text, it gets the bytes."""
+    decoded = _with_each_text(value, base64.b64decode)
+    if decoded == value:
+        return validate(value)
+    written = {*_all_bytes(decoded)}
+    try:
+        result = validate(_with_each_text(value, str))  # a plain text is not decoded on the way
+    except ValidationError:
+        result = validate(decoded)
+        if not written.issuperset(_all_bytes(result)):  # such a validator may have decoded the bytes again
+            raise
+        return result
+    texts = {*map(base64.b64encode, written)} - written
+    return result if texts.isdisjoint(_all_bytes(result)) else validate(decoded)
+
+
+def _with_each_text(value: Any, convert: Callable[[str], object]) -> Any:
+    if type(value) is list:
+        return [_with_each_text(item, convert) for item in value]
+    if type(value) is dict:
+        return {key: _with_each_text(item, convert) for key, item in value.items()}
+    return convert(value) if type(value) is Base64Text else value
+
+
+def _all_bytes(value: Any) -> Iterator[bytes]:
+    if isinstance(value, SecretBytes):
+        yield value.get_secret_value()
+    elif isinstance(value, bytes):
+        yield value
+    elif isinstance(value, dict):
+        yield from _all_bytes([*value.values()])
+    elif isinstance(value, list | tuple | set | frozenset):
+        for item in value:
+            yield from _all_bytes(item)

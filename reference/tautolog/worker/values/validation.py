@@ -19,7 +19,7 @@ from tautolog.worker.values.core_schemas import ATTRS_CLASS, Schema, validator_o
 from tautolog.worker.values.hints import name_of
 from tautolog.worker.values.registry_values import for_registry_values
 from tautolog.worker.values.ties import Mirror, on_equal_terms
-from tautolog.worker.values.written import WrittenForm
+from tautolog.worker.values.written import WrittenForm, with_all_fields
 
 HOOK = "__get_pydantic_core_schema__"
 MOST_PROBLEMS = 5
@@ -77,7 +77,7 @@ class Validator:
                 eval("_adapter.rebuild()", {"_adapter": self._adapter}, dict(local))  # noqa: S307  # a fixed text
         except PydanticSchemaGenerationError as error:
             raise UnknownType(error.message.partition(". ")[0]) from None
-        self._schema = schema = on_equal_terms(self._adapter.core_schema)
+        self._schema = schema = on_equal_terms(with_all_fields(self._adapter.core_schema))
         validator = self._adapter.validator if schema is self._adapter.core_schema else validator_of(schema)
         self._rules = _Rules(schema, validator, Mirror(schema))
 

@@ -6,6 +6,8 @@
 | a computed field, and `extra="forbid"` or `"allow"` | with this field | refuses it, or keeps it as an extra |
 | a `Json[...]` field | as a value | reads a text |
 | a `Decimal` | by other writers as a number | keeps only the digits of a float |
+| an `int` | by other writers as `9007199254740993.0` | rounds it to a float first |
+| a field of a dataclass with `init=False` and a default | with its value | takes the default, such as a new id |
 
 The reader adapts, and not the writer, because other consumers rely on the written form. A value that is already in pydantic's form
 stays as it is. The functions follow pydantic's core schema of the type.
@@ -16,9 +18,10 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Sequence
+from decimal import Decimal
 from typing import Any, NamedTuple, cast
 
-from tautolog.worker.values.core_schemas import OBJECTS, Schema, all_schemas, declared_fields, definitions
+from tautolog.worker.values.core_schemas import OBJECTS, Schema, all_schemas, declared_fields, definitions, rewritten
 
 Path = Sequence[str | int]
 
@@ -27,6 +30,8 @@ _INNER = ("schema", "json_schema", "lax_schema", "arguments_schema")
 _SCALARS: dict[str, type | tuple[type, ...]] = {"str": str, "bool": bool, "int": int, "float": (int, float, str)}
 _LONG_NUMBER = re.compile(rb"[\d.]{17}|[eE][-+]?\d{3}")
 """A number that may have more digits or a wider exponent than a float."""
+_LARGE_FLOAT = re.compile(rb"\.(?:(?<=\d{16}\.)|\d+[eE]\+?1[5-8])")
+"""A number that a float may round to another whole number. The search is fast, because it begins with the point."""
 
 
 class _Number(float):
@@ -60,12 +65,17 @@ class WrittenForm:
         }
         self._differs = any(_differs(one, config) for one, config in found)
         self._has_decimals = any(one["type"] == "decimal" for one, _ in found)
+        self._has_integers = any(schema["type"] == "int" for schema, _ in found)
+
+    def _may_be_rounded(self, text: bytes | str) -> bool:
+        data = text.encode() if isinstance(text, str) else text
+        if self._has_decimals and _LONG_NUMBER.search(data):
+            return True
+        return self._has_integers and _LARGE_FLOAT.search(data) is not None
 
     def readable(self, text: bytes | str) -> bytes | str:
         """The text for pydantic. Most types need no change, and pay nothing."""
-        if not self._differs and not (
-            self._has_decimals and _LONG_NUMBER.search(text.encode() if isinstance(text, str) else text)
-        ):
+        if not self._differs and not self._may_be_rounded(text):
             return text
         try:
             value = json.loads(text if isinstance(text, str) else text.decode(), parse_float=_number)
@@ -81,6 +91,8 @@ class WrittenForm:
             return _Adapted(None)
         if kind == "decimal":
             return _Adapted(value.text if isinstance(value, _Number) else value)
+        if kind == "int" and isinstance(value, _Number) and value.is_integer() and Decimal(value.text) != int(value):
+            return _Adapted(_exact_integer(value), 1)
         if kind == "json":
             return _Adapted(value if isinstance(value, str) else json.dumps(value))
         if kind == "literal":
@@ -129,6 +141,36 @@ class WrittenForm:
             adapted = self._adapt(given, field.schema)
             result, misfits = _with(result, path, adapted.value), misfits + adapted.misfits
         return _Adapted(result, misfits + len(result.keys() - expected))
+
+
+def with_all_fields(root: Schema) -> Schema:
+    """Return a schema that also reads the public fields with `init=False` and a default. Most types keep their schema.
+
+    `__post_init__` runs afterwards, so a field that it computes stays computed. An invalid value gives the default,
+    because another writer may mean something else by the name.
+    """
+
+    def is_dropped(schema: Schema) -> bool:
+        if schema["type"] != "dataclass-field" or schema.get("init") is not False:
+            return False
+        return schema["schema"]["type"] == "default" and not schema["name"].startswith("_")
+
+    def change(schema: Schema) -> Schema:
+        if not is_dropped(schema):
+            return schema
+        return {**schema, "init": True, "schema": {**schema["schema"], "on_error": "default"}}
+
+    if not any(is_dropped(schema) for schema, _ in all_schemas(root, {})):
+        return root
+    return cast("Schema", rewritten(root, change))
+
+
+def _exact_integer(number: _Number) -> int | float | str:
+    """A fraction becomes its text, and a number beyond 64 bits stays a float, so that pydantic refuses both."""
+    if abs(number) >= 2**63:
+        return number
+    exact = Decimal(number.text)
+    return int(exact) if exact == int(exact) else number.text
 
 
 def _number(text: str) -> _Number:
