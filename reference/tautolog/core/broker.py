@@ -5,20 +5,27 @@ The caller passes in requests, time, random numbers and a disk, and takes effect
 connection, and so can a bug in its handler. Neither stops the broker.
 
 If only the active controller can execute a request, the broker forwards it.
+
+An operator restarts a node, and forgets `authorizer.class.name`. Kafka then opens all topics. This node applies the
+stored ACLs all the same, unless the config is empty on purpose. It does so until it stops, so that the deletion of the
+last ACL grants nothing. But it does not authorize other nodes, because `super.users` may be forgotten, too, and a
+node that refuses its own cluster stops the clients that have permissions.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Hashable
+from collections.abc import Callable, Hashable, Iterator
 from functools import partial
 from typing import Any, Final
 
-from tautolog.core import api
+from tautolog.core import api, forgotten_configs
 from tautolog.core.api import _lists
 from tautolog.core.api._bundles import bundle_length, may_share
+from tautolog.core.configs.definitions import AUTHORIZER, STANDARD_AUTHORIZER
 from tautolog.core.runtime.barrier import needs_no_sync, node_needs_no_sync
 from tautolog.core.runtime.node import CONTROLLERS, ITSELF, Disconnect, Durable, Left, Peer, Ready, Reply, Request
 from tautolog.core.runtime.ports import Chance, Instant, Storage
+from tautolog.core.runtime.problems import OwnProblem
 from tautolog.core.runtime.runtime import REFUSAL_MS, LocalToken
 from tautolog.core.security import audit
 from tautolog.core.services import Services
@@ -31,6 +38,15 @@ their connection."""
 _NOTHING: Final = Durable.NOTHING
 _DATA: Final = Durable.DATA
 """Each request needs one of these, and Python 3.11 is slow to look up the member of an enum."""
+
+
+def _forgotten_authorizer() -> Iterator[OwnProblem]:
+    yield OwnProblem(
+        forgotten_configs.KIND,
+        f"was started without {AUTHORIZER}, but authorizes its clients, because the cluster has ACLs",
+        f"restart it with its super.users and --set {AUTHORIZER}={STANDARD_AUTHORIZER}; "
+        f"or, to switch authorization off, with --set {AUTHORIZER}=",
+    )
 
 
 class Broker(Services):
@@ -46,13 +62,34 @@ class Broker(Services):
             self._handlers = audited(self._handlers)
             with_audit = audited(api.for_nodes())
             self._node_handlers = lambda: with_audit
-        self._checks_permissions = bool(self.config.get_str("authorizer.class.name"))
-        if self._checks_permissions:
-            from tautolog.core.permissions.guard import guarded  # noqa: PLC0415  # most brokers start without it
+        self._checks_permissions = False
+        self._checks_nodes = bool(self.config.get_str(AUTHORIZER))
+        if self._checks_nodes:
+            self._guard_handlers()
+        self.metadata.subscribe(lambda _: self._apply_stored_acls())
 
-            self._handlers = guarded(self, self._handlers)
-            for_nodes = guarded(self, self._node_handlers())
-            self._node_handlers = lambda: for_nodes
+    def _guard_handlers(self) -> None:
+        from tautolog.core.permissions.guard import guarded  # noqa: PLC0415  # most brokers start without it
+
+        self._checks_permissions = True
+        self._handlers = guarded(self, self._handlers, checks_nodes=self._checks_nodes)
+        for_nodes = guarded(self, self._node_handlers(), checks_nodes=self._checks_nodes)
+        self._node_handlers = lambda: for_nodes
+
+    def _apply_stored_acls(self) -> None:
+        """Call this only when the image is up to date, because an older one may have ACLs that are deleted."""
+        if not self.metadata.image.acls.by_id or self.config.is_set(AUTHORIZER):
+            return
+        self.config.keep({AUTHORIZER: STANDARD_AUTHORIZER})
+        self._guard_handlers()
+        self.problems.watch(_forgotten_authorizer)
+        for problem in _forgotten_authorizer():
+            self.report("warning", f"this node {problem.text}; {problem.advice}")
+
+    def lead(self, epoch: int) -> None:
+        """Become the active controller. A node that is only a controller has published no metadata before."""
+        self._apply_stored_acls()
+        super().lead(epoch)
 
     def start(self, now: Instant) -> None:
         """Start with the data on the disk and join the cluster.
@@ -102,7 +139,7 @@ class Broker(Services):
 
     def may_act_as_node(self, principal: str) -> bool:
         """Whether this node would serve another one with this principal, from any host. This is not a step."""
-        if not self._checks_permissions:
+        if not self._checks_nodes:
             return True
         from tautolog.core.permissions.authorizer import Authorizer  # noqa: PLC0415  # most brokers start without it
 

@@ -74,6 +74,7 @@ _REPLICA = r"\d+:\d+"
 _DURATION = r"(?i)P(?=.)(?:-?\d{1,19}D)?(?:T(?=.)(?:-?\d{1,19}H)?(?:-?\d{1,19}M)?(?:-?\d{1,19}(?:\.\d{1,9})?S)?)?"
 _JAVA_SPACE = "".join(map(chr, range(33)))
 
+AUTHORIZER = "authorizer.class.name"
 STANDARD_AUTHORIZER = "org.apache.kafka.metadata.authorizer.StandardAuthorizer"
 
 Value = bool | int | float | str | list[str]

@@ -28,11 +28,11 @@ QUIET_MS: Final = 60_000
 """A refused node tries again many times in a second. The log has only its first refusal in this time."""
 
 
-def guarded(broker: Services, table: api.Table) -> api.Table:
-    """Return handlers that check the permissions first."""
+def guarded(broker: Services, table: api.Table, *, checks_nodes: bool = True) -> api.Table:
+    """Return handlers that check the permissions first. Without `checks_nodes`, only those of clients are checked."""
     authorizer = Authorizer(broker.metadata, broker.config)
     names = {key: handler.name.title().replace("_", "") for key, handler in api.all_handlers().items()}
-    guard = _Guard(authorizer)
+    guard = _Guard(authorizer, checks_nodes=checks_nodes)
     return {
         (key, version): handle if names[key] in OPEN else partial(_handle, guard, names[key], handle)
         for (key, version), handle in table.items()
@@ -42,8 +42,9 @@ def guarded(broker: Services, table: api.Table) -> api.Table:
 class _Guard:
     """The authorizer, and the nodes that it has refused recently."""
 
-    def __init__(self, authorizer: Authorizer) -> None:
+    def __init__(self, authorizer: Authorizer, *, checks_nodes: bool) -> None:
         self.authorizer = authorizer
+        self.checks_nodes = checks_nodes
         self._logged: set[tuple[str, str]] = set()
 
     def refuse_node(self, check: Check) -> NoReturn:
@@ -63,7 +64,7 @@ def _handle(
     authorizer = guard.authorizer
     if peer.listener == CONTROLLERS:
         node = peer.forwarder or peer
-        if not authorizer.allows_node(node):
+        if guard.checks_nodes and not authorizer.allows_node(node):
             guard.refuse_node(Check(broker, authorizer, name, node, request))
         if node is peer:
             return handle(broker, peer, request)

@@ -64,11 +64,15 @@ class Heartbeats(ExclusiveSteps[ConsumerGroup]):
         rebalances: Rebalances,
     ) -> None:
         super().__init__(runtime, metadata, config, groups, journal, rebalances)
-        self._checks_permissions = bool(config.get_str("authorizer.class.name"))
         self._topics_version = self._topic_count = 0  # the version increases when a topic is created or deleted
         self._acls_version = 0
         self.steps = Sessions(runtime, self._expired)
         """The time in which classic members must send their next JoinGroup or SyncGroup."""
+
+    @property
+    def _checks_permissions(self) -> bool:
+        """Stored ACLs can switch this on after the start."""
+        return bool(self._config.get_str("authorizer.class.name"))
 
     # -- requests
 
