@@ -10,7 +10,7 @@ from tautolog.cli import printing
 from tautolog.cli.errors import Usage
 from tautolog.cli.remote import cluster_options
 from tautolog.client import lines
-from tautolog.client.admin import users
+from tautolog.client.admin import acls, users
 from tautolog.client.cluster import Cluster
 from tautolog.client.link import CHANGE_MS, connect
 from tautolog.protocol import scram
@@ -60,15 +60,24 @@ def list_users(*, cluster: Cluster, as_json: bool) -> None:
 
 @user.command()
 @click.argument("name")
+@click.option("--keep-acls", is_flag=True, help="Keep its ACLs, for a certificate or a token with the same name.")
 @cluster_options
-def delete(name: str, *, cluster: Cluster) -> None:
-    """Delete the user NAME.
+def delete(name: str, *, cluster: Cluster, keep_acls: bool) -> None:
+    """Delete the user NAME and its allow ACLs, and print them.
 
-    Its ACLs and quotas remain. Existing connections stay open until they must re-authenticate.
+    Its deny ACLs and quotas remain. Tautolog closes its connections within seconds, but Apache Kafka does not.
     """
-    with connect(cluster, CHANGE_MS) as link:
-        users.delete(link, name)
-    printing.line(f"deleted user {name}")
+    revoked = []
+    if keep_acls:
+        with connect(cluster, CHANGE_MS) as link:
+            users.delete(link, name)
+    else:
+        revoked = users.delete_with_acls(cluster, name)
+    if revoked:
+        printing.line(f"deleted user {name} and {printing.count(len(revoked), 'ACL')}:")
+        printing.show(acls.COLUMNS, acls.rows(revoked))
+    else:
+        printing.line(f"deleted user {name}")
 
 
 def read_password() -> bytes:

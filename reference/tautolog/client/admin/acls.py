@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from typing import Any, Final
 
+from tautolog.client.admin import configs
 from tautolog.client.cluster import Cluster
 from tautolog.client.errors import Failed
 from tautolog.client.link import CHANGE_MS, FIRST, ask_any, connect
@@ -12,6 +13,7 @@ from tautolog.client.outcomes import Outcomes
 from tautolog.client.protocol import Api
 from tautolog.core.metadata.acls import (
     ANY,
+    WILDCARD,
     Acl,
     Filter,
     Operation,
@@ -29,6 +31,7 @@ DESCRIBE_ACLS: Final = Api(api_keys.DESCRIBE_ACLS, 1, 3)
 CREATE_ACLS: Final = Api(api_keys.CREATE_ACLS, 1, 3)
 DELETE_ACLS: Final = Api(api_keys.DELETE_ACLS, 1, 3)
 COLUMNS: Final = "principal", "permission", "operation", "resource", "pattern", "name", "host"
+OPEN_TO_ALL: Final = "allow.everyone.if.no.acl.found"
 
 
 class NoAuthorizer(Failed):
@@ -82,6 +85,41 @@ def delete(cluster: Cluster, filters: Sequence[Filter]) -> tuple[list[Acl], Outc
             worst = next((entry for entry in result.matching_acls if entry.error_code), result)
             outcomes.respond(wanted, worst.error_code, worst.error_message)
     return deleted, outcomes
+
+
+def granted_to(user: str) -> Filter:
+    """Return the filter for the ACLs that allow this user something by its name."""
+    return Filter(ANY, None, ANY, f"User:{user}", None, ANY, Permission.ALLOW)
+
+
+def revoke(cluster: Cluster, user: str) -> list[Acl]:
+    """Delete the ACLs that allow a user something, and return them.
+
+    With `OPEN_TO_ALL`, the deletion of a resource's last ACL would open it to everybody. So such a resource first gets
+    an ACL for `Deleted:USER`, which no client can be.
+    """
+    granted = granted_to(user)
+    existing = matching(cluster, [Filter()])
+    protected = {acl[:3] for acl in existing if not granted.matches(acl)}
+    last = [acl for acl in existing if acl[:3] not in protected]
+    if last and _may_be_open_to_all(cluster):
+        nobody = f"Deleted:{user}"
+        placeholders = {Acl(*acl[:3], nobody, WILDCARD, Operation.ALL, Permission.DENY) for acl in last}
+        create(cluster, sorted(placeholders)).check()
+        cluster.warn(f"added deny ACLs for {nobody}, because {OPEN_TO_ALL} may open a resource that has no ACL")
+    deleted, outcomes = delete(cluster, [granted])
+    outcomes.check()
+    return deleted
+
+
+def _may_be_open_to_all(cluster: Cluster) -> bool:
+    """Apache Kafka lists the config only if it is set, and hides its value."""
+    try:
+        with connect(cluster) as link:
+            described = [configs.of_broker(link, broker.node_id, [OPEN_TO_ALL]) for broker in link.metadata([]).brokers]
+    except Failed:  # an administrator of users need not have the permission to read configs
+        return True
+    return any(config.value != "false" for of_broker in described for config in of_broker.values())
 
 
 def _deletion(wanted: Filter) -> str:

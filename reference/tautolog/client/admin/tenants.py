@@ -10,6 +10,7 @@ from collections.abc import Mapping, Sequence
 from typing import Final, NamedTuple
 
 from tautolog.client.admin import acls, configs, quotas, users
+from tautolog.client.admin.acls import OPEN_TO_ALL
 from tautolog.client.cluster import Cluster
 from tautolog.client.errors import Failed, InvalidInput
 from tautolog.client.link import CHANGE_MS, connect
@@ -36,7 +37,6 @@ QUOTAS: Final = {
 }
 """The quotas of a new tenant, unless the caller chooses others."""
 _OWNED: Final = ResourceType.TOPIC, ResourceType.GROUP, ResourceType.TRANSACTIONAL_ID
-_OPEN_TO_ALL: Final = "allow.everyone.if.no.acl.found"
 
 
 class Tenant(NamedTuple):
@@ -106,18 +106,13 @@ def delete(cluster: Cluster, name: str, *, dry_run: bool = False) -> Tenant:
             users.delete(link, name)
     if tenant.quotas:
         quotas.change(cluster, {"user": name}, [(key, 0.0, True) for key in tenant.quotas])
-    _, outcomes = acls.delete(cluster, [_allowed(name)])
-    outcomes.check()
+    acls.revoke(cluster, name)
     return tenant
 
 
 def permissions(cluster: Cluster, name: str) -> list[Acl]:
     """Return the ACLs that `delete` deletes."""
-    return acls.matching(cluster, [_allowed(name)])
-
-
-def _allowed(name: str) -> Filter:
-    return Filter(ANY, None, ANY, f"User:{name}", None, ANY, Permission.ALLOW)
+    return acls.matching(cluster, [acls.granted_to(name)])
 
 
 def _acls(name: str, prefix: str) -> list[Acl]:
@@ -168,10 +163,10 @@ def _check_brokers(cluster: Cluster) -> None:
     """Refuse a cluster in which the ACLs would not limit a tenant."""
     with connect(cluster) as link:
         for node_id in sorted(broker.node_id for broker in link.metadata([]).brokers):
-            found = configs.of_broker(link, node_id, [_OPEN_TO_ALL]).get(_OPEN_TO_ALL)
+            found = configs.of_broker(link, node_id, [OPEN_TO_ALL]).get(OPEN_TO_ALL)
             if found is not None and found.value is None:  # Apache Kafka hides the value
-                cluster.warn(f"broker {node_id} sets {_OPEN_TO_ALL}: tenants are isolated only if it is false")
+                cluster.warn(f"broker {node_id} sets {OPEN_TO_ALL}: tenants are isolated only if it is false")
             elif found is not None and found.value == "true":
                 raise Failed(
-                    f"broker {node_id} has {_OPEN_TO_ALL}=true, so a tenant could also use names outside its prefix: give the other users the ACLs that they need, then set it to false"
+                    f"broker {node_id} has {OPEN_TO_ALL}=true, so a tenant could also use names outside its prefix: give the other users the ACLs that they need, then set it to false"
                 )

@@ -4,13 +4,17 @@ from __future__ import annotations
 
 import hashlib
 import secrets
+import shlex
 from collections.abc import Collection
 from typing import Any, Final
 
+from tautolog.client.admin import acls
+from tautolog.client.cluster import Cluster
 from tautolog.client.errors import Failed
-from tautolog.client.link import FIRST, Link
+from tautolog.client.link import CHANGE_MS, FIRST, Link, connect
 from tautolog.client.outcomes import Outcomes
 from tautolog.client.protocol import Api
+from tautolog.core.metadata.acls import WILDCARD, Acl
 from tautolog.protocol import scram
 from tautolog.protocol.messages import api_keys
 from tautolog.protocol.messages.alter_user_scram_credentials import (
@@ -57,7 +61,31 @@ def delete(link: Link, name: str) -> None:
     mechanisms = by_name(link).get(name)
     if not mechanisms:
         raise Failed(f"user {name} does not exist on {link.cluster}")
-    _remove(link, name, list(mechanisms))
+    # The cluster may refuse to delete its last credential, and this one must then still work.
+    in_use = link.cluster.security.mechanism if link.cluster.security else None
+    _remove(link, name, sorted(mechanisms, key=lambda mechanism: mechanism == in_use))
+
+
+def delete_with_acls(cluster: Cluster, name: str) -> list[Acl]:
+    """Delete a user and its allow ACLs, so that a later user with this name inherits no permission. Return the ACLs.
+
+    The user comes first, so a refusal leaves its permissions.
+    """
+    try:
+        granted = [] if name == WILDCARD else acls.matching(cluster, [acls.granted_to(name)])
+    except acls.NoAuthorizer:
+        granted = []
+    if granted and cluster.security is not None and cluster.security.user == name:
+        raise Failed(
+            f"user {name} could not delete its ACLs after itself: run this as another user, or add --keep-acls"
+        )
+    with connect(cluster, CHANGE_MS) as link:
+        delete(link, name)
+    try:
+        return acls.revoke(cluster, name) if granted else []
+    except Failed as error:
+        advice = cluster.advise(f"run: tautolog acl delete {shlex.quote(f'User:{name}')}")
+        raise Failed(f"user {name} is deleted, but may still have ACLs: {error.message}; {advice}") from None
 
 
 def _remove(link: Link, name: str, mechanisms: list[str]) -> None:

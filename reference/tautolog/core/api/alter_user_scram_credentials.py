@@ -1,12 +1,13 @@
 """AlterUserScramCredentials, version 0: set or delete the SCRAM credentials of users (KIP-554).
 
 The first user is refused with POLICY_VIOLATION if no client could connect afterwards. So are more than 10,000 users in a request.
+The deletion of the last user is refused if a listener would begin to accept anonymous clients.
 """
 
 from __future__ import annotations
 
 from tautolog.core.controller.creation import MAX_RECORDS, TOO_MANY_RECORDS, Refusal
-from tautolog.core.controller.user_changes import Change, user_record
+from tautolog.core.controller.user_changes import Change, refuse_opening, user_record
 from tautolog.core.runtime.node import Peer, Request
 from tautolog.core.services import Services
 from tautolog.protocol.errors import ErrorCode
@@ -30,7 +31,8 @@ def handle(broker: Services, peer: Peer, request: Request) -> None:  # noqa: ARG
     outcomes = {
         name: too_many or user_record(controller.image, controller.config, own) for name, own in by_user.items()
     }
-    failure = controller.write([record for record in outcomes.values() if not isinstance(record, Refusal)])
+    records = [record for record in outcomes.values() if not isinstance(record, Refusal)]
+    failure = refuse_opening(controller.image, controller.config, records) or controller.write(records)
     results = []
     for name, outcome in outcomes.items():
         error, text = outcome if isinstance(outcome, Refusal) else failure or (ErrorCode.NONE, None)

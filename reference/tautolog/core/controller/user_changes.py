@@ -23,6 +23,7 @@ Change: TypeAlias = ScramCredentialDeletion | ScramCredentialUpsertion
 MAX_SALT_BYTES: Final = 1024
 """A broker sends the salt to clients that have not logged in yet."""
 
+_SSL: Final = 1
 _WITH_SASL: Final = (2, 3)
 """The numbers of SASL_PLAINTEXT and SASL_SSL."""
 
@@ -55,6 +56,26 @@ def user_record(image: Image, config: BrokerConfig, changes: Sequence[Change]) -
     if not image.users and not _stays_reachable(image, config):
         return LOCKED_OUT
     return mechanism.credential(change.name, bytes(change.salted_password), bytes(change.salt), change.iterations)
+
+
+def refuse_opening(image: Image, config: BrokerConfig, records: Sequence[MetadataRecord]) -> Refusal | None:
+    """Return the refusal if these records of one request delete all users, and that would open a listener."""
+    removals = [record for record in records if isinstance(record, RemoveUserScramCredentialRecord)]
+    if not removals or len(removals) < len(records) or len(removals) < sum(map(len, image.users.values())):
+        return None
+    for broker in image.brokers.values():
+        for endpoint in broker.endpoints:
+            name = endpoint.name
+            if name == CONTROLLERS or endpoint.security_protocol in _WITH_SASL or config.allows_anonymous(name):
+                continue
+            if endpoint.security_protocol == _SSL and config.security_of(name)["ssl.client.auth"] == "required":
+                continue
+            return Refusal(
+                ErrorCode.POLICY_VIOLATION,
+                f"Without a user, the listener {name} would accept anonymous clients. "
+                "Add another user first, or name the listener in allow.anonymous.listeners.",
+            )
+    return None
 
 
 def first_user(image: Image, config: BrokerConfig, chance: Chance) -> list[MetadataRecord]:

@@ -32,6 +32,7 @@ from tautolog.core.metadata.records import (
     RemoteLogRecord,
     RemoveAccessControlEntryRecord,
     RemoveTopicRecord,
+    RemoveUserScramCredentialRecord,
     UnregisterBrokerRecord,
     decode,
     encode,
@@ -56,6 +57,8 @@ class Changes:
     """Whether a config has changed that decides when stored data is removed. The first configs of a topic replace no earlier rule."""
     brokers: dict[int, None] = attrs.field(factory=dict)
     acls: bool = False
+    deleted_users: list[str] = attrs.field(factory=list)
+    """The users that have lost their last credential. A snapshot does not name them."""
     remote: dict[TopicIdPartition, None] = attrs.field(factory=dict)
     """The partitions whose `RemoteLog` changed. After a snapshot, `partitions` has all of them instead."""
 
@@ -73,6 +76,8 @@ class Changes:
                 self.removal_rules |= not is_new and decides_removals(record.name)
             case AccessControlEntryRecord() | RemoveAccessControlEntryRecord():
                 self.acls = True
+            case RemoveUserScramCredentialRecord() if len(image.users[record.name]) == 1:
+                self.deleted_users.append(record.name)
             case RemoveTopicRecord():
                 self.deleted.append(image.by_id[record.topic_id])
             case RegisterBrokerRecord() | UnregisterBrokerRecord() | BrokerRegistrationChangeRecord():

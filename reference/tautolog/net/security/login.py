@@ -12,6 +12,8 @@ connection has one attempt: a failure is answered after `connection.failed.authe
 learn the reason, but the audit log has it. After SaslHandshake version 0, the messages of SASL are frames without a header.
 
 A refused token first gets the error challenge of RFC 7628. A request that waits for records or for a group ends with its login.
+
+The listener's next sweep closes the connections of a deleted user, also if a new user has got its name meanwhile.
 """
 
 from __future__ import annotations
@@ -22,6 +24,7 @@ from concurrent.futures import ThreadPoolExecutor
 from functools import cache, partial
 from typing import Any, Final
 
+from tautolog.core.runtime.node import ANONYMOUS
 from tautolog.core.runtime.ports import Instant
 from tautolog.net.security.connections import CheckedConnection, SecureConnection
 from tautolog.net.security.mechanisms import INVALID_TOKEN, Exchange, Step, Success, TokenError, advance
@@ -86,6 +89,7 @@ class SaslConnection(SecureConnection):
     __slots__ = (
         "_asked",
         "_challenged",
+        "_deletion_count",
         "_exchange",
         "_expires_ms",
         "_expiry",
@@ -101,6 +105,7 @@ class SaslConnection(SecureConnection):
         self._without_header = False
         self._exchange: Exchange | None = None
         self._challenged = False
+        self._deletion_count = 0  # that of the policy when the first login began
         self._expires_ms: int | None = None
         self._expiry: asyncio.TimerHandle | None = None
         self._waiting: asyncio.Future[Step] | asyncio.TimerHandle | None = None
@@ -112,6 +117,13 @@ class SaslConnection(SecureConnection):
                 pending.cancel()
         self._waiting = self._expiry = self._exchange = None
         super().connection_lost(exc)
+
+    def _check(self, now_ms: int) -> None:
+        super()._check(now_ms)
+        if self.peer.principal != ANONYMOUS:
+            user = self.peer.principal.removeprefix("User:")
+            if self._policy.was_deleted(user, self._mechanism, self._deletion_count):
+                self.deny(LoginError("the user is deleted", user))
 
     def _share(self) -> bool:
         is_valid = self._expires_ms is None or self._listener.now().monotonic_ms < self._expires_ms
@@ -188,6 +200,8 @@ class SaslConnection(SecureConnection):
         if self._exchange is not None:
             self._answer(request, advance(self._exchange, bytes(body.auth_bytes)))
             return
+        if self.peer.principal == ANONYMOUS:
+            self._deletion_count = self._policy.deletion_count
         self._exchange = mechanism.begin(bytes(body.auth_bytes))
         if mechanism.slow:
             self._waiting = self._listener.loop.run_in_executor(_hashing(), advance, self._exchange, None)

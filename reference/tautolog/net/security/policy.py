@@ -20,7 +20,8 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from tautolog.common.extras import how_to_install
 from tautolog.core.configs import support
 from tautolog.core.configs.broker import BrokerConfig
-from tautolog.core.configs.definitions import Source, base_name
+from tautolog.core.configs.definitions import AUTHORIZER, Source, base_name
+from tautolog.core.metadata.publisher import Changes
 from tautolog.core.runtime.node import CONTROLLERS
 from tautolog.core.runtime.problems import NOT_LOADED, SEVERITIES, OwnProblem
 from tautolog.net.security import findings, lifetimes, renewal, tls
@@ -55,6 +56,8 @@ class Security:
         self.say = say
         self._nodes = nodes
         self.users: Users = dict
+        self.deletion_count = 0
+        self._last_deletions: dict[str, int] = {}  # the value of `deletion_count` after each user's last deletion
         self.replicates = replicates
         self.self_test: SelfTest | None = None
         """The test for the listener for nodes. It needs the address and the ACLs of a running node."""
@@ -100,6 +103,21 @@ class Security:
                 self.say("warning", f"{text}; to allow anonymous clients, add it to allow.anonymous.listeners")
         self.refresh()
 
+    def note_deletions(self, changes: Changes) -> None:
+        """Subscribe this to the metadata. A user may be added again before its connections are checked."""
+        for user in changes.deleted_users:
+            self.deletion_count += 1
+            self._last_deletions[user] = self.deletion_count
+        if changes.deleted_users:
+            # The controller refuses this deletion, unless it has other configs or an older release.
+            for name, policy in self.policies.items():
+                if not policy.needs_login and not policy.is_always_open and policy.allows_anonymous():
+                    self.say("warning", f"the last user is deleted, so the listener {name} accepts anonymous clients")
+
+    def was_deleted(self, user: str, since: int) -> bool:
+        """Whether a stored user is missing, or has been deleted since `deletion_count` had this value."""
+        return user not in self.users() or self._last_deletions.get(user, 0) > since
+
     def refresh(self) -> None:
         """Use the present configs, and warn of those that are new and have no effect."""
         for policy in self.policies.values():
@@ -143,8 +161,9 @@ class Security:
             meant = [policy for prefix, policy in prefixes.items() if base == name or name.startswith(prefix)]
             if not meant:
                 yield name, f"the listeners have the prefixes {' '.join(prefixes)}"
-            elif name in _OF_AUTHORIZER and not config.get_str("authorizer.class.name"):
-                yield name, "without authorizer.class.name, every client is authorized to do everything"
+            elif name in _OF_AUTHORIZER and not config.get_str(AUTHORIZER):
+                reason = f"without {AUTHORIZER}, every client is authorized to do everything"
+                yield name, reason if config.is_set(AUTHORIZER) else f"{reason}, unless the cluster has ACLs"
             elif base.startswith("ssl.") and not any(policy.protocol.tls for policy in meant):
                 yield name, _lacks("TLS", meant)
             elif base.startswith(_OF_SASL) and not any(policy.protocol.sasl for policy in meant):
@@ -182,7 +201,7 @@ class Policy:
         self.protocol = protocol_of(security.config, name, for_nodes=for_nodes)
         self._security = security
         self._for_nodes = for_nodes
-        self._open = for_nodes or security.config.allows_anonymous(name)
+        self.is_always_open = for_nodes or security.config.allows_anonymous(name)
         self._tokens: Tokens | None = None
         self._started = False
         self._loaded = Loaded(None, None, {}, None)
@@ -192,6 +211,7 @@ class Policy:
         self._has_passed = False
         self._refusal = ""
         self.has_users = False
+        self._listed_users: Collection[str] = ()
         if self.protocol is not SecurityProtocol.PLAINTEXT:
             self._version = self._present_version()
             used = self._views(security.config)
@@ -225,7 +245,23 @@ class Policy:
         """Whether a peer without a login is served now."""
         if self._for_nodes and self.needs_login:
             return False  # a change of `ssl.client.auth` must not undo the check at the start
-        return self._open or not (self._security.configured_users or self._security.users())
+        return self.is_always_open or not (self._security.configured_users or self._security.users())
+
+    @property
+    def deletion_count(self) -> int:
+        """The value for `since` in `was_deleted`."""
+        return self._security.deletion_count
+
+    def was_deleted(self, user: str, mechanism: str, since: int) -> bool:
+        """Whether the user of a SASL login has been deleted since that began. A changed password does not count.
+
+        A node or the owner of a token may have the name of a stored user, but does not depend on that user.
+        """
+        if self._for_nodes or mechanism == OAUTHBEARER:
+            return False
+        if mechanism == PLAIN and self._listed_users:
+            return user not in self._listed_users
+        return self._security.was_deleted(user, since)
 
     def ignores_client_auth(self, config: BrokerConfig) -> bool:
         """KIP-684: `ssl.client.auth` without the prefix applies only to listeners without SASL."""
@@ -298,7 +334,9 @@ class Policy:
         self._used, self._loaded = used, loaded
         own = tls.certificates(used[""].get("ssl.keystore.key", ""))
         self.chain = lifetimes.of_chain(own, tls.certificates(used[""].get("ssl.truststore.certificates", "")))
-        self.has_users |= not self._for_nodes and PLAIN in loaded.mechanisms and bool(_passwords(used[PLAIN]))
+        if not self._for_nodes and PLAIN in loaded.mechanisms:
+            self._listed_users = _passwords(used[PLAIN]).keys()
+            self.has_users |= bool(self._listed_users)
 
     def _views(self, config: BrokerConfig) -> Views:
         """The configs that this listener needs for its protocol."""
