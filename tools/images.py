@@ -37,7 +37,7 @@ def replay() -> None:
 
 
 def unclean_election() -> None:
-    """Draw the three steps to which the README's stateful test shrinks. The summary is hidden, to fit the first screen."""
+    """Draw the three steps to which the tutorial's stateful test shrinks. The summary is hidden, to fit a screen."""
     with tempfile.TemporaryDirectory() as folder, chdir(folder):
         with suppress(AssertionError), Cluster(SimulatedKafka(without=["KIP_106_CLEAN_ELECTION"])) as cluster:
             cluster.create_topic("orders", replicas=2, config={"min.insync.replicas": 1})

@@ -77,6 +77,7 @@ def test_figures_of_kafkas_own_tests_are_those_of_their_table():
     assert figures == (f"{total:,}", f"{counts['passed unchanged']:,}", f"{cannot_run:,}")
 
 
-def test_rule_in_the_readme_is_that_of_the_model():
-    path, excerpt = re.search(r"model of replication\]\((\S+)\).*?```python\n(.*?)```", README, re.DOTALL).groups()
+def test_rule_in_the_tutorial_is_that_of_the_model():
+    tutorial = (ROOT / "docs/tutorial/prove-and-break-a-rule.md").read_text(encoding="utf-8")
+    path, excerpt = re.search(r"model of replication \(`(\S+)`\).*?```python\n(.*?)```", tutorial, re.DOTALL).groups()
     assert excerpt in (ROOT / path).read_text(encoding="utf-8")

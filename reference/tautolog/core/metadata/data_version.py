@@ -11,6 +11,15 @@ A node that is only a controller has no registration. It is known to be too old 
 
 The metadata of a stopped cluster still has its old registrations. They are replaced or fenced like any others.
 
+| version (release) | new data |
+|---|---|
+| 1 (0.1) | none; this release neither writes nor checks `data.version` |
+| 2 (0.2) | users and ACLs in the metadata log |
+| 3 (0.3) | remote segments in the metadata log |
+| 4 (0.4) | records that are set aside; replica losses, the cluster's founding, and its claim of an object store |
+| 5 (0.5) | the manifest, which records how far each log is synced, and the list of a log's segments |
+| 6 (0.9) | the leader epoch of a log's last deleted record, and the start that a leader has decided or adopted |
+
 Increase `CURRENT` in a release that writes something that the last release cannot read. That release must then hold
 the new data back while a registered broker has `OLDEST_PEER`.
 """

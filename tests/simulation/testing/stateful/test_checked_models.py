@@ -31,7 +31,7 @@ def kill_both_leaders(**options):
 
 
 def kill_both_leaders_of(cluster):
-    """The steps of the first example in the README."""
+    """The steps of the stateful test in the tutorial."""
     with cluster:
         cluster.create_topic("orders", replicas=2, config={"min.insync.replicas": 1})
         cluster.start_producer("shop")
