@@ -50,7 +50,11 @@ def render() -> str:
     """Return the page."""
     top, *commands = contexts(tautolog, "tautolog")
     uses = Counter(option for context in commands for option in _options(context))
-    shared = [option for option, count in uses.items() if count >= SHARED_FROM]
+    by_name: dict[str, Option] = {}
+    for option, count in uses.most_common():  # a usage line has only the name, so one meaning of it is shared
+        if count >= SHARED_FROM:
+            by_name.setdefault(option[0].split()[0], option)
+    shared = [option for option in uses if option in by_name.values()]
     groups = [
         f"- **{title}**: {', '.join(f'[`{name}`](#tautolog-{name})' for name in names)}"
         for title, names in SECTIONS.items()
