@@ -1,57 +1,34 @@
-"""Gets the worker's tokens for OAUTHBEARER without blocking its event loop. `common/oauth.py` has the rules.
+"""Chooses the OAUTHBEARER token for each connection of a worker, without blocking its event loop.
+
+The choice depends on the last token, which `common/oauth.py` calls "kept" and "fallback" in the first two states:
+
+    the last token                              a new connection
+    is shared, and far from its expiry          uses it
+    may be valid, but is old or not shared      waits two seconds for a new one, and then uses it
+    has expired, or there is none               waits for a new one, and fails if the call fails
+
+A token that the caller doubts, because a request with it has failed, moves from the first row to the second. After one
+connection has waited these two seconds in vain, the next ones do not wait until a token arrives. If a broker refuses a
+token, the second attempt needs another one (`instead_of`).
 
 One `Tokens` serves all connections of a `Worker`, in each of its event loops and after a fork. The loops share only the
-last token, and never wait for each other.
-
-The token function is code of the user, and may hang. A call outlasts its caller, so that a slow one still serves the
-next connection. Callers wait for another's call only briefly, and then make their own. This time grows with the number
-of running calls, so a function that never returns takes one more thread a minute in the end.
-
-A plain function runs in a thread of its own, which never delays the exit. If the token server is down, a connection
-waits up to two seconds before it tries the last token.
-
-A worker renews a shared token in the background, whereas a command renews it at its next connection.
+last token, and never wait for each other. `token_calls.py` gets the new tokens.
 """
 
 from __future__ import annotations
 
 import asyncio
-import inspect
-import logging
-import math
 from collections.abc import Mapping
 from typing import Any
 
-import attrs
 from aiokafka.abc import AbstractTokenProvider
 
-from tautolog.common.oauth import (
-    MAX_PAUSE_SECONDS,
-    MIN_PAUSE_SECONDS,
-    LastToken,
-    OAuthToken,
-    TokenFetcher,
-    without_tuple,
-)
-from tautolog.worker.connections.own_threads import SLOW_SECONDS, in_own_thread, own_threads
+from tautolog.common.oauth import MIN_PAUSE_SECONDS, OAuthToken
+from tautolog.worker.connections.own_threads import SLOW_SECONDS
 from tautolog.worker.connections.refusals import NoAnswerError
-
-log = logging.getLogger("tautolog.worker")
+from tautolog.worker.connections.token_calls import TokenCalls
 
 PROVIDER = "sasl_oauth_token_provider"
-CALL_SECONDS = 30.0
-"""An async function is cancelled after this time, because it may hold a lock that its next call needs."""
-OVERDUE_SECONDS = 5.0
-MAX_UNSHARED_CALLS = 8
-"""Connections share even a token without an expiry once so many calls are running."""
-WARN_SECONDS = 60.0
-
-
-@attrs.frozen
-class _TokenOfProvider(OAuthToken):
-    """aiokafka sends any extension of a provider, and some brokers accept more than RFC 7628 allows."""
-
-    extensions: Mapping[str, str] = attrs.field(kw_only=True)
 
 
 class Tokens:
@@ -62,27 +39,25 @@ class Tokens:
 
     def __init__(self, provider: Any) -> None:
         self.provider = provider
-        source = getattr(provider, "source", None)
-        self._fetcher = source if isinstance(source, TokenFetcher) else None  # that of a client's file
-        self._last = self._fetcher.last if self._fetcher else LastToken()
-        self._calls: dict[asyncio.Task[OAuthToken], float] = {}  # the running ones, with the times of their starts
-        self._is_slow = False  # a connection has waited in vain since the last token came, so the next ones do not wait
-        self._warned = -math.inf
+        self._calls = TokenCalls(provider)
+        self._last = self._calls.last
 
     async def get(self, doubted: OAuthToken | None = None) -> tuple[OAuthToken, bool]:
-        """Return the token for a new connection, and whether it is new. A `doubted` one is only a fallback."""
+        """Return the token for a new connection, and whether it is new."""
         kept = self._last.kept()
         if kept is not None and kept is not doubted:
             return kept, False
-        if (fallback := self._last.fallback()) is None:
-            return await self._new(), True
+        fallback = self._last.fallback()
+        if fallback is None:
+            return await self._calls.new_token(), True
+        wait_seconds = 0 if self._calls.is_slow else SLOW_SECONDS
         try:
-            async with asyncio.timeout(0 if self._is_slow else SLOW_SECONDS):
-                return await self._new(), True
+            async with asyncio.timeout(wait_seconds):
+                return await self._calls.new_token(), True
         except TimeoutError:
-            self._is_slow = True
+            self._calls.note_timeout()
         except NoAnswerError:
-            pass  # `_forget` warns
+            pass  # the call has logged its failure
         return fallback, False
 
     async def instead_of(self, refused: OAuthToken) -> OAuthToken:
@@ -90,88 +65,21 @@ class Tokens:
         kept = self._last.kept()
         if kept is not None and kept is not refused:
             return kept
-        return await self._new()
+        return await self._calls.new_token()
 
     def has_successor(self, token: OAuthToken) -> bool:
         """Whether a new connection would get a token that expires later than this one, without a wait."""
         kept = self._last.kept()
-        return kept is not None and (kept.expires_at or 0) > (token.expires_at or math.inf)
+        if kept is None or kept.expires_at is None or token.expires_at is None:
+            return False
+        return kept.expires_at > token.expires_at
 
     async def keep_renewed(self) -> None:
         """Renew each token before it expires, also if no connection needs it. Several tasks may run this at once."""
         while True:
-            if self._last.begin_renewal() and self._call_to_share() is None:
-                self._begin_call()
+            if self._last.begin_renewal():
+                self._calls.renew_in_background()
             await asyncio.sleep(MIN_PAUSE_SECONDS)  # a timer would miss a token of another loop, and a suspension
-
-    async def _new(self) -> OAuthToken:
-        while True:
-            call, seconds = self._call_to_share() or (self._begin_call(), None)
-            await asyncio.wait([call], timeout=seconds)
-            if call.cancelled():
-                raise NoAnswerError("cannot get a token for authentication: the call was cancelled")
-            if call.done():
-                return call.result()
-
-    def _call_to_share(self) -> tuple[asyncio.Task[OAuthToken], float] | None:
-        """The latest call in this loop and the time to wait for it, unless the caller should make its own."""
-        loop = asyncio.get_running_loop()
-        calls = [(call, began) for call, began in self._calls.copy().items() if call.get_loop() is loop]
-        if not calls or (not self._last.has_expiry() and len(calls) < MAX_UNSHARED_CALLS):
-            return None
-        call, began = calls[-1]
-        seconds = began + min(len(calls) * MIN_PAUSE_SECONDS, MAX_PAUSE_SECONDS) - loop.time()
-        return (call, seconds) if seconds > 0 else None
-
-    def _begin_call(self) -> asyncio.Task[OAuthToken]:
-        loop = asyncio.get_running_loop()
-        with own_threads():  # aiokafka advises its token providers to use the default executor
-            call = loop.create_task(self._call())
-        self._calls[call] = loop.time()
-        call.add_done_callback(self._forget)
-        return call
-
-    def _forget(self, call: asyncio.Task[OAuthToken]) -> None:
-        del self._calls[call]
-        if call.cancelled():  # by the end of its loop; in short loops, no call would finish unless a connection waits
-            self._is_slow = False
-        elif (error := call.exception()) and self._last.fallback():
-            self._warn(f"{error}; the worker uses the last one meanwhile")
-
-    async def _call(self) -> OAuthToken:
-        text = f"cannot get a token for authentication: no result after {OVERDUE_SECONDS:g} s"
-        overdue = asyncio.get_running_loop().call_later(OVERDUE_SECONDS, self._warn, text)
-        try:
-            token = await self._fetch()
-        except Exception as error:  # code of the user, whose server may respond later
-            reason = str(error) if self._fetcher else f"the token function has failed: {error!r}"
-            raise NoAnswerError(f"cannot get a token for authentication: {reason}") from error
-        finally:
-            overdue.cancel()
-        self._last.replace(token)
-        self._is_slow = False
-        return token
-
-    async def _fetch(self) -> OAuthToken:
-        if self._fetcher is not None:
-            return await in_own_thread(self._fetcher.fetch)
-        is_object = hasattr(self.provider, "token")
-        result = self.provider.token() if is_object else await in_own_thread(self.provider)
-        if inspect.isawaitable(result):
-            async with asyncio.timeout(CALL_SECONDS):
-                result = await result
-        result = without_tuple(result)
-        token = result if isinstance(result, OAuthToken) else OAuthToken(str(result))
-        if is_object and callable(getattr(self.provider, "extensions", None)):
-            extensions = {**self.provider.extensions(), **token.extensions}
-            return _TokenOfProvider(token.value, expires_at=token.expires_at, extensions=extensions)
-        return token
-
-    def _warn(self, text: str) -> None:
-        now = asyncio.get_running_loop().time()
-        if now - self._warned >= WARN_SECONDS:
-            self._warned = now
-            log.warning("%s", text)
 
 
 def tokens_of(settings: Mapping[str, Any]) -> Tokens | None:
@@ -195,7 +103,8 @@ class TokenProvider(AbstractTokenProvider):  # type: ignore[misc]  # aiokafka ha
         self._doubted = self._given
 
     async def token(self) -> str:
-        doubted, self._doubted = self._doubted, None
+        doubted = self._doubted
+        self._doubted = None
         self._given, _ = await self._tokens.get(doubted)
         return self._given.value
 
