@@ -15,10 +15,22 @@ PEM = serialization.Encoding.PEM
 class Pair:
     """A key and its certificate, which is `age` days old and has `left` days more. A root CA has no issuer."""
 
-    def __init__(self, name, issuer=None, *, age=1, left=365, host="localhost", only_server=False, is_ca=False):
+    def __init__(
+        self,
+        name,
+        issuer=None,
+        *,
+        age=1,
+        left=365,
+        host="localhost",
+        only_server=False,
+        is_ca=False,
+        key_ids=False,
+        renews=None,
+    ):
         now = datetime.now(UTC).replace(microsecond=0)
         self.end = now + timedelta(days=left)
-        self._key = ec.generate_private_key(ec.SECP256R1())
+        self._key = renews._key if renews else ec.generate_private_key(ec.SECP256R1())
         self._name = x509.Name.from_rfc4514_string(f"CN={name}")
         signer = issuer or self
         begin = now - timedelta(days=age)
@@ -27,6 +39,9 @@ class Pair:
         extensions = [x509.SubjectAlternativeName([x509.DNSName(host)])]
         if is_ca or issuer is None:
             extensions.append(x509.BasicConstraints(ca=True, path_length=None))
+        if key_ids:
+            extensions.append(x509.SubjectKeyIdentifier.from_public_key(self._key.public_key()))
+            extensions.append(x509.AuthorityKeyIdentifier.from_issuer_public_key(signer._key.public_key()))
         if only_server:
             extensions.append(x509.ExtendedKeyUsage([ExtendedKeyUsageOID.SERVER_AUTH]))
         for extension in extensions:

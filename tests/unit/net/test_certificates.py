@@ -200,3 +200,20 @@ def test_advice_after_an_expiry_is_to_renew_and_not_to_recover():
     for problem in (health.unreachable(RefusedCertificate("expired")), health._no_controller([expired])):
         assert "renew" in problem.advice
         assert "recover" not in problem.advice
+
+
+@pytest.mark.parametrize("key_ids", [True, False])
+def test_new_ca_with_the_old_name_does_not_end_the_warning(tmp_path, key_ids):
+    old_ca = Pair("ca", age=300, left=3, key_ids=key_ids)
+    new_ca = Pair("ca", left=3000, key_ids=key_ids)
+    pair = Pair("node", old_ca, key_ids=key_ids)
+    node = Node(tmp_path, pair, old_ca, new_ca)
+    assert (list(node.look()), node.ends()["SSL"]) == (["certificate-expires"], old_ca.end)
+    trust(tmp_path, old_ca, new_ca, Pair("ca", left=2000, key_ids=key_ids, renews=old_ca))
+    assert (node.look(), node.ends()["SSL"]) == ({}, pair.end)
+
+
+def test_old_ca_with_the_same_name_does_not_count_for_a_certificate_of_the_new_one(tmp_path):
+    new_ca = Pair("ca", left=3000, key_ids=True)
+    node = Node(tmp_path, Pair("node", new_ca, key_ids=True), Pair("ca", age=300, left=3, key_ids=True), new_ca)
+    assert node.look() == {}

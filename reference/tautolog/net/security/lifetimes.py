@@ -1,7 +1,7 @@
 """Finds when a listener's certificate stops working: at its own end, or at that of a CA that has signed it.
 
 Python's `ssl` shows the dates only of a certificate that it has accepted from a peer, so never those of an expired one.
-A broker does not need the package `cryptography`, so this module reads four fields of RFC 5280 itself.
+A broker does not need the package `cryptography`, so this module reads some fields of RFC 5280 itself.
 """
 
 from __future__ import annotations
@@ -15,15 +15,29 @@ from typing import Final, NamedTuple
 MAX_WARNING: Final = timedelta(days=14)
 _VERSION: Final = 0xA0
 _UTC_TIME: Final = 0x17
+_EXTENSIONS: Final = 0xA3
+_SUBJECT_KEY_ID: Final = bytes([0x55, 29, 14])
+_AUTHORITY_KEY_ID: Final = bytes([0x55, 29, 35])
+_KEY_IDENTIFIER: Final = 0x80
 
 
 class Lifetime(NamedTuple):
-    """The dates of one certificate. Its names are encoded, so they can only be compared."""
+    """The dates of one certificate. Its names and keys are encoded, so they can only be compared."""
 
     issuer: bytes
     subject: bytes
     begin: datetime
     end: datetime
+    key: bytes
+    key_id: bytes
+    issuer_key_id: bytes
+    """The ids are empty if the certificate lacks these extensions."""
+
+    def may_have_signed(self, other: Lifetime) -> bool:
+        """Whether `other` names this certificate as its issuer. A new CA often has the name of the old one."""
+        if self.key_id and other.issuer_key_id and self.key_id != other.issuer_key_id:
+            return False
+        return self.subject == other.issuer
 
     def ends_soon(self, now: datetime) -> bool:
         """Whether the last sixth of the life has begun. Tools renew earlier, and so cause no warning."""
@@ -33,19 +47,27 @@ class Lifetime(NamedTuple):
 def of_chain(keystore: Sequence[bytes], truststore: Sequence[bytes]) -> list[Lifetime]:
     """Return the lifetimes of the first certificate of the keystore, and of the CAs above it. All are in DER.
 
-    The chain ends at a trusted certificate. If a CA has renewed its certificate, the newest one counts.
+    The chain ends at a trusted certificate, or at one that has signed itself.
     """
     trusted = list(_readable(truststore))
     sent = list(_readable(keystore))
     chain = list(_readable(keystore[:1]))
-    while chain and chain[-1] not in trusted and chain[-1].issuer != chain[-1].subject:
-        name = chain[-1].issuer
-        issuers = [ca for ca in trusted if ca.subject == name] or [ca for ca in sent if ca.subject == name]
-        issuer = max(issuers, key=attrgetter("end"), default=None)
+    while chain and chain[-1] not in trusted and not chain[-1].may_have_signed(chain[-1]):
+        issuer = _issuer(chain[-1], trusted) or _issuer(chain[-1], sent)
         if issuer is None or issuer in chain:
             break
         chain.append(issuer)
     return chain
+
+
+def _issuer(certificate: Lifetime, cas: Sequence[Lifetime]) -> Lifetime | None:
+    """If a CA has renewed the certificate of its key, the newest one counts.
+
+    Without key ids, several keys may fit. Then the one that ends first counts, so that no warning is missed.
+    """
+    candidates = sorted((ca for ca in cas if ca.may_have_signed(certificate)), key=attrgetter("end"))
+    newest_by_key = {ca.key: ca for ca in candidates}
+    return min(newest_by_key.values(), key=attrgetter("end"), default=None)
 
 
 def _readable(certificates: Sequence[bytes]) -> Iterator[Lifetime]:
@@ -56,12 +78,22 @@ def _readable(certificates: Sequence[bytes]) -> Iterator[Lifetime]:
 
 
 def _read(certificate: bytes) -> Lifetime:
-    _, content = next(_elements(certificate), (0, b""))
-    _, signed = next(_elements(content), (0, b""))
+    signed = _first(_first(certificate))
     fields = [value for tag, value in _elements(signed) if tag != _VERSION]
-    _serial, _algorithm, issuer, validity, subject, *_ = fields
+    _serial, _algorithm, issuer, validity, subject, key, *_ = fields
     begin, end = (_time(tag, text.decode()) for tag, text in _elements(validity))
-    return Lifetime(issuer, subject, begin, end)
+    extensions = {}
+    for _, extension in _elements(_first(dict(_elements(signed)).get(_EXTENSIONS, b""))):
+        name, *_critical, value = (content for _, content in _elements(extension))
+        extensions[name] = value
+    authority = dict(_elements(_first(extensions.get(_AUTHORITY_KEY_ID, b""))))
+    key_id = _first(extensions.get(_SUBJECT_KEY_ID, b""))
+    return Lifetime(issuer, subject, begin, end, key, key_id, authority.get(_KEY_IDENTIFIER, b""))
+
+
+def _first(data: bytes) -> bytes:
+    """Return the content of the first element, or nothing if there is none."""
+    return next((content for _, content in _elements(data)), b"")
 
 
 def _elements(data: bytes) -> Iterator[tuple[int, bytes]]:
