@@ -264,6 +264,61 @@ def test_failure_is_short_and_has_no_credentials(point_at, monkeypatch, answer, 
     assert not any(secret in shown for secret in (KEY, SECRET, "session-token"))
 
 
+PAGE = "<html><head><title>Maintenance</title></head><body><h1>Back soon</h1></body></html>"
+GATEWAYS = {
+    "404": (404, "404 page not found"),
+    "404 page": (404, PAGE, {"Content-Type": "text/html"}),
+    "200 page": (200, PAGE, {"Content-Type": "text/html; charset=utf-8"}),
+    "416": (416, ""),
+}
+
+
+@pytest.mark.quick("404")
+@pytest.mark.parametrize("gateway", GATEWAYS)
+def test_response_of_a_gateway_is_an_outage(point_at, monkeypatch, gateway):
+    monkeypatch.setattr(cloud, "RETRIES", 0)
+    requests = Get("a"), Get("a", 500, 2), ListObjects("a"), ListFolders(""), Delete(["a"]), Swap("a", b"old", b"new")
+    with ScriptedS3(lambda *_: GATEWAYS[gateway]) as server:
+        point_at(server.port)
+        store = open_store(S3)
+        for request in requests:
+            with pytest.raises(StoreError) as raised:
+                run(store, request)
+            assert not raised.value.lasting, (request, raised.value)
+
+
+def listing(key, more=""):
+    contents = f"<Key>prefix/{key}</Key><Size>1</Size><LastModified>2026-01-01T00:00:00Z</LastModified>"
+    return 200, f"<ListBucketResult><Contents>{contents}</Contents>{more}</ListBucketResult>"
+
+
+def test_list_is_whole_if_an_outage_ends_or_begins_during_it(point_at):
+    responses = [(200, PAGE), error(404, "NoSuchKey"), listing("a")]
+    responses += [listing("a", "<NextContinuationToken>b</NextContinuationToken>"), (200, PAGE), (200, PAGE)]
+    with ScriptedS3(lambda *_: responses.pop(0)) as server:
+        point_at(server.port)
+        store = open_store(S3)
+        assert listed(store, "") == ["a"]
+        with pytest.raises(StoreError, match="another server responds"):
+            listed(store, "")
+
+
+def test_azure_deletes_a_missing_object(monkeypatch):
+    part = "Content-Type: application/http\r\nContent-ID: 0\r\n\r\nHTTP/1.1 404 The specified blob does not exist."
+    batch = f"--b\r\n{part}\r\nx-ms-error-code: BlobNotFound\r\nContent-Length: 0\r\n\r\n\r\n--b--\r\n"
+
+    def respond(method, _path, _headers):
+        if method == "POST":
+            return 202, batch, {"Content-Type": "multipart/mixed; boundary=b"}
+        return error(404, "BlobNotFound")
+
+    with ScriptedS3(respond) as server:
+        monkeypatch.setenv("AZURE_STORAGE_ENDPOINT", f"http://127.0.0.1:{server.port}")
+        monkeypatch.setenv("AZURE_STORAGE_ACCOUNT_NAME", "account")
+        monkeypatch.setenv("AZURE_STORAGE_ACCOUNT_KEY", "a2V5")
+        assert isinstance(run(open_store("az://container"), Delete(["a"]), Get("a")), NotFound)
+
+
 def test_missing_credentials_are_named(point_at, monkeypatch):
     with ScriptedS3(lambda *_: (404, "")) as server:
         point_at(server.port)  # it is also the metadata service, which the library asks instead
@@ -340,18 +395,18 @@ def test_kind_of_google_credentials_that_does_not_work_is_named(tmp_path, monkey
         open_store("gs://bucket")
 
 
-@pytest.mark.parametrize("status", [403, 404])
+@pytest.mark.parametrize("refusal", [(403, ""), error(404, "NoSuchBucket")])
 @pytest.mark.parametrize(
     ("version", "used", "starts"), [(4, S3, True), (3, None, True), (4, None, False), (4, "s3://other", False)]
 )
 def test_broker_that_has_used_its_store_starts_although_it_is_refused(
-    point_at, tmp_path, status, version, used, starts
+    point_at, tmp_path, refusal, version, used, starts
 ):
     (tmp_path / MARKER).write_text(f"{VERSION}={version}\n")
     if used:
         note_use(tmp_path, used)
     warnings = []
-    with ScriptedS3(lambda *_: (status, "")) as server, nullcontext() if starts else pytest.raises(Refused):
+    with ScriptedS3(lambda *_: refusal) as server, nullcontext() if starts else pytest.raises(Refused):
         point_at(server.port)
         checked_store(S3, 1, warnings.append, [tmp_path])
     assert len(warnings) == starts
@@ -363,6 +418,8 @@ def test_start_is_refused_without_the_permission_to_delete(point_at, tmp_path, e
     def answer(method, path, _headers):
         if method == "PUT":
             return 200, ""
+        if path.endswith("never-written"):
+            return error(404, "NoSuchKey")
         if method == "GET":
             return (200, "<ListBucketResult/>") if "list-type" in path else (206, "c", {"Content-Range": "bytes 0-0/5"})
         status, refusal = error(403, "AccessDenied", f"<Key>prefix/{CHECKS}/1</Key><Message>No</Message>")
@@ -372,7 +429,7 @@ def test_start_is_refused_without_the_permission_to_delete(point_at, tmp_path, e
         point_at(server.port)
         with pytest.raises(Refused, match=r"access is denied.*permissions"):
             checked_store(S3, 1, print, [tmp_path])  # as a node of a cluster, which starts if the store is only down
-    assert [method for method, _ in server.requests] == ["GET", "PUT", "GET", "POST"]
+    assert [method for method, _ in server.requests][-3:] == ["PUT", "GET", "POST"]
 
 
 @pytest.mark.quick

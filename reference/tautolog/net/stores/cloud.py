@@ -8,6 +8,10 @@ loopback protects the bytes, a large put has a CRC-64 instead, which the server 
 No text of the library or the server is passed on. S3 repeats the access key and the session token in its errors, and the address of a
 request to Azure can contain a token. `explain` takes only the status and the name of the error from them.
 
+A gateway responds for a store that restarts, with a 404 or a page of HTML. That is an outage: an object is missing only
+if the response has the store's own code for that. The library takes any page for an empty list, and does not show it.
+So the end of a list counts only if the store then says that a key which nobody writes is missing.
+
 An operator who sets `AWS_UNSIGNED_PAYLOAD` or `AWS_CHECKSUM_ALGORITHM` chooses between the signature and the checksum instead.
 """
 
@@ -21,7 +25,7 @@ import time
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from datetime import timedelta
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 import obstore
 from obstore.exceptions import AlreadyExistsError, BaseError, PreconditionError
@@ -46,6 +50,9 @@ from tautolog.core.runtime.store_calls import (
 from tautolog.net.stores import variables
 from tautolog.net.stores.store import StoreError
 
+if TYPE_CHECKING:
+    from obstore import GetResult
+
 RETRIES: Final = 3
 """The pauses add up to about a second. The core repeats for longer, and says meanwhile that the store is down."""
 UNSIGNED_BYTES: Final = 256 << 10
@@ -54,6 +61,9 @@ _BUSY: Final = frozenset({"408", "429", "500", "502", "503", "504"})
 SINGLE_DELETIONS: Final = 16
 EXIT_PAUSE_S: Final = 0.25
 _NO_BUCKET: Final = frozenset({"NoSuchBucket", "ContainerNotFound"})
+_NO_OBJECT: Final = frozenset({"NoSuchKey", "BlobNotFound"})
+_UNUSED_KEY: Final = "start-checks/never-written"
+_NOT_THE_STORE: Final = "another server responds in its place ({}); check its gateway and its endpoint"
 _NO_VERSION: Final = {"e_tag": f'"{"0" * 32}"', "version": "1"}
 """No object has it. Google compares the version, and the others the tag."""
 _CREDENTIALS: Final = {
@@ -119,13 +129,31 @@ class CloudStore:
                 case Delete(keys) if keys:
                     await self._delete(keys)
                 case ListObjects(folder, after):
-                    return await self._list(folder, after)
+                    page = await self._list(folder, after)
+                    if not page.more:
+                        await self._check_store()
+                    # The store may have returned just before the check.
+                    return page if page.objects else await self._list(folder, after)
                 case ListFolders(folder):
-                    found = await obstore.list_with_delimiter_async(self._store, folder or None)
-                    return sorted(filter(is_key, (path.rpartition("/")[2] for path in found["common_prefixes"])))
+                    names = await self._list_folders(folder)
+                    await self._check_store()
+                    return names or await self._list_folders(folder)
+        except StoreError:
+            raise
         except Exception as error:  # noqa: BLE001  # the library has many kinds, and each may contain a secret
             raise explain(str(error), self._scheme) from None
         return None
+
+    async def _check_store(self) -> None:
+        """Raise an exception unless the store itself responds."""
+        if not isinstance(await self._get(Get(_UNUSED_KEY)), NotFound):
+            raise StoreError(_NOT_THE_STORE.format("200"))
+
+    async def _open_object(self, key: str, options: Any = None) -> GetResult:
+        response = await obstore.get_async(self._store, key, options=options)
+        if response.attributes.get("Content-Type", "").lower().startswith("text/html"):  # no object is a page
+            raise StoreError(_NOT_THE_STORE.format("a page of HTML"))
+        return response
 
     async def _put(self, key: str, data: bytes) -> None:
         """If a signed put succeeds where the unsigned one has failed, all later ones are signed."""
@@ -168,7 +196,7 @@ class CloudStore:
 
     async def _get_version(self, key: str) -> tuple[bytes | None, dict[str, str]]:
         try:
-            answer = await obstore.get_async(self._store, key)
+            answer = await self._open_object(key)
         except FileNotFoundError as error:
             if not _is_missing_object(error):
                 raise
@@ -188,15 +216,16 @@ class CloudStore:
         key, start, length = request
         options: Any = {"range": (start, start + length)} if length else {"range": {"offset": start}} if start else None
         try:
-            answer = await obstore.get_async(self._store, key, options=options)
+            answer = await self._open_object(key, options)
             return (await answer.bytes_async()).to_bytes()
         except FileNotFoundError as error:
             if not _is_missing_object(error):
                 raise
             return NotFound()
         except BaseError as error:
-            if _status(str(error)) != "416":  # the range begins at the end of the object, or after it
+            if options is None or _status(str(error)) != "416":  # the range begins at the object's end, or after it
                 raise
+            await self._check_store()  # or else the range has been applied to a gateway's page
             return b""
 
     async def _delete(self, keys: Sequence[str]) -> None:
@@ -208,6 +237,10 @@ class CloudStore:
                 raise
             for start in range(0, len(keys) if len(keys) > 1 else 0, SINGLE_DELETIONS):
                 await asyncio.gather(*(self._delete([key]) for key in keys[start : start + SINGLE_DELETIONS]))
+
+    async def _list_folders(self, folder: str) -> list[str]:
+        listed = await obstore.list_with_delimiter_async(self._store, folder or None)
+        return sorted(filter(is_key, (path.rpartition("/")[2] for path in listed["common_prefixes"])))
 
     async def _list(self, folder: str, after: str) -> Page:
         """The library asks for the next pages of the server until it has a chunk. Objects with foreign names are left out."""
@@ -230,8 +263,10 @@ def explain(text: str, scheme: str) -> StoreError:
     answer = " ".join(filter(None, (status, code)))
     if any(path in text for path in _OF_TOKENS):
         return StoreError(f"there are no credentials; set {_CREDENTIALS[scheme]}, or give the machine a role")
-    if code in _NO_BUCKET or status == "404":
+    if code in _NO_BUCKET:
         return StoreError(f"the bucket does not exist ({answer})", lasting=True)
+    if status == "404" and not code:
+        return StoreError(_NOT_THE_STORE.format(status))
     if "redirect without LOCATION" in text or code in {"AuthorizationHeaderMalformed", "PermanentRedirect"}:
         return StoreError("the bucket is in another region; set AWS_REGION", lasting=True)
     if code == "RequestTimeTooSkewed":
@@ -247,8 +282,11 @@ def explain(text: str, scheme: str) -> StoreError:
 
 
 def _is_missing_object(error: FileNotFoundError) -> bool:
-    """A missing bucket has the same status, but says nothing about the object."""
-    return _code(str(error)) not in _NO_BUCKET
+    """A missing bucket and a gateway have the same status, but say nothing about the object.
+
+    Of Azure's response to a batch of deletions, the library keeps only the status for each key.
+    """
+    return _code(str(error)) in _NO_OBJECT or "(code: 404)" in str(error)
 
 
 def _refuses_conditions(error: Exception) -> bool:
