@@ -280,9 +280,12 @@ def test_balance_of_each_topic_is_as_even_as_the_racks_allow_and_is_then_done(cl
 
 
 @given(large_clusters())
-def test_uneven_topics_are_those_that_balance_of_each_topic_improves(cluster):
+def test_uneven_topics_are_those_that_balance_of_each_topic_improves_for_good(cluster):
     assignment, racks = cluster
     plain = after(assignment, placement.balance(assignment, racks, racks))
     before = squares_by_topic(plain)
-    reached = squares_by_topic(after(plain, placement.balance(plain, racks, racks, each_topic=True)))
-    assert placement.uneven_topics(plain, racks, racks) == [topic for topic in before if reached[topic] < before[topic]]
+    advised = after(plain, placement.balance(plain, racks, racks, each_topic=True))
+    reached = squares_by_topic(advised)
+    improved = [topic for topic in before if reached[topic] < before[topic]]
+    is_undone = placement.new_replicas(placement.balance(advised, racks, racks))
+    assert placement.uneven_topics(plain, racks, racks) == ([] if is_undone else improved)

@@ -20,6 +20,14 @@ def test_plain_plan_copies_nothing_and_the_uneven_topics_are_named():
     assert placement.uneven_topics(with_small_topic, {}, BROKERS) == [f"topic-{turn}" for turn in range(6)]
 
 
+def test_no_topic_is_named_if_the_plain_plan_would_undo_the_advice():
+    racks = {1: "a", 2: "b", 3: "a"}
+    replicas = {"pairs": [(3, 2), (1, 2), (2, 3)], "singles": [(1,), (3,), (1,)]}
+    assignment = {(topic, index): replicas[topic][index] for topic in replicas for index in range(3)}
+    assert placement.new_replicas(placement.balance(assignment, racks, racks, each_topic=True))
+    assert placement.uneven_topics(assignment, racks, racks) == []
+
+
 def test_each_topic_gets_even_with_the_fewest_copies():
     moves = placement.balance(ASSIGNMENT, {}, BROKERS, each_topic=True)
     result = ASSIGNMENT | {move.topic_partition: move.after for move in moves}

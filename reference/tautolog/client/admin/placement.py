@@ -80,11 +80,7 @@ def balance(
     for partition in layout.replicas:
         layout.spread_over_racks(partition)
     if each_topic:
-        layout.even_out_topics(layout.replicas, only_new=True)  # these are copied anyway
-        layout.even_out_keeping_topics(only_new=False)  # these moves serve both goals
-        layout.even_out_topics(layout.replicas, only_new=False)
-        layout.even_out_keeping_topics(only_new=True)
-        layout.even_out_keeping_topics(only_new=False)
+        layout.even_out_topics_and_totals()
     else:
         layout.even_out_replicas(only_new=True)  # these are copied anyway
         layout.even_out_replicas(only_new=False)
@@ -94,10 +90,20 @@ def balance(
 
 
 def uneven_topics(assignment: Assignment, racks: Racks, brokers: Collection[int]) -> list[str]:
-    """Return the topics whose replicas `balance` would spread more evenly with `each_topic`."""
+    """Return the topics whose replicas `balance` would spread more evenly with `each_topic`.
+
+    With unequal racks, even topics can require uneven totals. Then there are none, because a plain `balance` would undo
+    those moves, and name the same topics again.
+    """
     layout = _Layout(assignment, racks, brokers, None)
     layout.even_out_topics(layout.replicas, only_new=False)
-    return sorted({move.topic for move in layout.moves()})
+    topics = sorted({move.topic for move in layout.moves()})
+    if not topics:
+        return []
+    advised = _Layout(assignment, racks, brokers, None)
+    advised.even_out_topics_and_totals()
+    would_be_undone = advised.even_out_replicas(only_new=False)
+    return [] if would_be_undone else topics
 
 
 def drain(
@@ -291,6 +297,14 @@ class _Layout:
                 brokers = sorted(brokers, key=self._load.total.__getitem__)
             loads = {node_id: self._load.by_topic[topic, node_id] for node_id in brokers}
             self._balancer(list(of_topic), only_new=only_new).run(loads)
+
+    def even_out_topics_and_totals(self) -> None:
+        """Make each topic as even as the racks allow, and the totals as even as that permits."""
+        self.even_out_topics(self.replicas, only_new=True)  # these are copied anyway
+        self.even_out_keeping_topics(only_new=False)  # these moves serve both goals
+        self.even_out_topics(self.replicas, only_new=False)
+        self.even_out_keeping_topics(only_new=True)
+        self.even_out_keeping_topics(only_new=False)
 
     def even_out_keeping_topics(self, *, only_new: bool) -> None:
         """Even out the totals by moves that make no topic less even. Each such move can permit others of its topic."""
