@@ -83,7 +83,10 @@ def test_systemd_unit(tmp_path):
         assert (service["Restart"], service["RestartPreventExitStatus"]) == ("on-failure", "74")
         assert (service["RestartSec"], unit["Unit"]["StartLimitIntervalSec"]) == ("10", "0")
         file.write_text(f"log.dirs=/var/lib/{service['StateDirectory']}\n", "utf-8")
-        process = site.start("host", command, {})
-        site.await_ready({"host": process})
-        process.terminate()
-        assert process.wait() == 0
+        assert site.start("host", command, {}).wait() == 64, "the disk may not be mounted"
+        site.run("host", "install", "-D", "/dev/null", f"/var/lib/{service['StateDirectory']}/new-node")
+        for _ in range(2):
+            process = site.start("host", command, {})
+            site.await_ready({"host": process})
+            process.terminate()
+            assert process.wait() == 0
