@@ -15,10 +15,10 @@ from tautolog.client import config_names
 from tautolog.client.config_files import read_settings
 from tautolog.client.errors import InvalidInput, Warn
 from tautolog.common.oauth import OAuthToken
-from tautolog.core.configs import definitions
+from tautolog.core.configs import definitions, support
 from tautolog.net.security.client import ClientSecurity
-from tautolog.net.security.settings import SettingsError
-from tautolog.net.security.token_source import EXTENSIONS, TOKEN_FUNCTION, TokenSource
+from tautolog.net.security.settings import OAUTHBEARER, SettingsError, jaas_options
+from tautolog.net.security.token_source import EXTENSIONS, TOKEN_FUNCTION, URLENCODE, TokenSource
 from tautolog.protocol import scram
 
 SECURITY: Final = ("security.", "ssl.", "sasl.", "enable.ssl.")
@@ -29,8 +29,23 @@ _OF_CLIENTS: Final = (
     "sasl.password",
     TOKEN_FUNCTION,
     EXTENSIONS,
+    URLENCODE,
 )
 """The security configs that a broker does not have."""
+_KAFKAS_CLASSES: Final = frozenset(
+    f"org.apache.kafka.common.security.oauthbearer.{name}"
+    for name in (
+        "OAuthBearerLoginCallbackHandler",
+        "secured.OAuthBearerLoginCallbackHandler",
+        "DefaultJwtRetriever",
+        "ClientCredentialsJwtRetriever",
+        "FileJwtRetriever",
+        "DefaultJwtValidator",
+        "ClientJwtValidator",
+    )
+)
+"""The classes of Kafka that get a token in the same way as a command does."""
+_OF_TOKEN_CLASSES: Final = ("sasl.login.callback.handler.class", "sasl.oauthbearer.jwt.retriever.class")
 _OF_KERBEROS: Final = "sasl.kerberos."
 """The prefix of the configs of Kerberos. They have no effect with another mechanism, and GSSAPI is refused."""
 _OF_LIBRARY: Final = ("client.id", "client.rack", "client.dns.lookup", "proxy.url", "socks5.proxy")
@@ -85,12 +100,31 @@ def split(properties: dict[str, str], *, chosen: bool = False) -> tuple[ClientSe
             advice = "choose with -X security.protocol=…"
             raise InvalidInput(f"{name} is {value}, but security.protocol is {protocol}: {advice}")
     try:
+        _refuse_unsupported(settings)
         security = ClientSecurity(settings)
         if security.tokens is not None:
             security.tokens.get()  # the client libraries would hide the reason of a failure
     except SettingsError as error:
         raise InvalidInput(str(error)) from None
     return security, others
+
+
+def _refuse_unsupported(settings: Mapping[str, str]) -> None:
+    """Raise `SettingsError` for a known config that asks for something which the client would not do."""
+    for name, value in settings.items():
+        definition = definitions.broker().get(name)
+        if not value or definition is None or value.strip() in _KAFKAS_CLASSES:
+            continue
+        if name in _OF_TOKEN_CLASSES and settings.get(TOKEN_FUNCTION):
+            continue  # the function replaces the class, so one file serves Java, too
+        if name.startswith("sasl.oauthbearer.assertion.") and not settings.get(TOKEN_FUNCTION):
+            raise SettingsError(f"{name} is not supported: use a client secret, or {TOKEN_FUNCTION}")
+        if refusal := support.refusal(name, definition, value, running=False):
+            raise SettingsError(f"{refusal}; remove it, or give -X {name}=")
+    if settings.get("sasl.mechanism", "").upper() != OAUTHBEARER:
+        for name in jaas_options(settings):
+            if name.startswith("ssl."):
+                raise SettingsError(f"in sasl.jaas.config, {name} works only for OAUTHBEARER: give it its own line")
 
 
 def _asks_for_security(name: str, value: str) -> bool:

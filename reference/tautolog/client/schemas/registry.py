@@ -6,7 +6,6 @@ a proxy or of a wrong path. Otherwise a mistake in the address would make all re
 
 from __future__ import annotations
 
-import base64
 import json
 import re
 import time
@@ -15,9 +14,10 @@ from http.client import HTTPException
 from typing import Any, Final, NamedTuple
 from urllib.error import HTTPError, URLError
 from urllib.parse import quote, unquote, urlsplit
-from urllib.request import Request, urlopen
+from urllib.request import OpenerDirector, Request
 
 from tautolog.client.errors import Failed, InvalidInput
+from tautolog.net.security import web
 
 ANSWER_SECONDS: Final = 5.0
 PAUSE_SECONDS: Final = 2.0
@@ -64,6 +64,7 @@ class Registry:
 
     def __init__(self, urls: str, login: str | None = None) -> None:
         self._servers = [_server(url.strip(), login) for url in urls.split(",")]
+        self._opener = web.opener({})
         self._failure: tuple[float, str, bool] = (0.0, "", False)
 
     def __str__(self) -> str:
@@ -117,7 +118,7 @@ class Registry:
             servers = self._servers
             for number, (url, login) in enumerate(servers):
                 try:
-                    found = _ask_in_turn(url, login, paths)
+                    found = _ask_in_turn(self._opener, url, login, paths)
                 except RegistryFailed as error:
                     failure = error
                 else:
@@ -154,27 +155,27 @@ def _in_context_of(document: dict[str, Any], subject: str) -> str:
     return context[0] + subject
 
 
-def _ask_in_turn(url: str, login: str | None, paths: tuple[str, ...]) -> dict[str, Any] | None:
+def _ask_in_turn(opener: OpenerDirector, url: str, login: str | None, paths: tuple[str, ...]) -> dict[str, Any] | None:
     """Ask for the next path if the registry lacks or forbids a path. A temporary failure says nothing about it."""
     for path in paths[:-1]:
         try:
-            if (document := _ask(url, login, path)) is not None:
+            if (document := _ask(opener, url, login, path)) is not None:
                 return document
         except RegistryFailed as error:
             if error.temporary:
                 raise
-    return _ask(url, login, paths[-1])
+    return _ask(opener, url, login, paths[-1])
 
 
-def _ask(url: str, login: str | None, path: str) -> dict[str, Any] | None:
+def _ask(opener: OpenerDirector, url: str, login: str | None, path: str) -> dict[str, Any] | None:
     """Return the document of a schema, or None if the registry says that it has none."""
     accepted = {"Accept": "application/vnd.schemaregistry.v1+json, application/json"}
     request = Request(f"{url}/{path}", headers=accepted)  # noqa: S310  # `_server` allows only HTTP
-    if login:  # a redirect to another host must not get the password
-        request.add_unredirected_header("Authorization", f"Basic {base64.b64encode(login.encode()).decode()}")
+    if login:
+        web.add_login(request, login)
     try:
         try:
-            answer = urlopen(request, timeout=ANSWER_SECONDS)  # noqa: S310  # same
+            answer = opener.open(request, timeout=ANSWER_SECONDS)
         except HTTPError as error:
             answer = error
         with answer:

@@ -2,13 +2,11 @@
 
 from __future__ import annotations
 
-import base64
 import re
 from collections.abc import Mapping
 from enum import IntEnum
 from pathlib import Path
 from typing import Final, TypeAlias
-from urllib.parse import unquote, urlencode, urlsplit
 
 from tautolog.common import values
 from tautolog_files import UnreadableError, read_text
@@ -19,7 +17,6 @@ Settings: TypeAlias = Mapping[str, str]
 PLAIN: Final = "PLAIN"
 OAUTHBEARER: Final = "OAUTHBEARER"
 MAX_FILE_BYTES: Final = 4 * 1024 * 1024
-HTTP_SECONDS: Final = 10.0
 
 _OPTION: Final = r"""([^\s=;"']+)\s*=\s*(?:"((?:[^"\\]|\\.)*)"|'((?:[^'\\]|\\.)*)'|([^\s;"']+))"""
 _JAAS: Final = rf"\s*[\w.$]+\s+(?i:required|requisite|sufficient|optional)((?:\s+{_OPTION})*)\s*(?:;\s*)?"
@@ -101,27 +98,3 @@ def read_file(config: str, location: str) -> str:
         raise NotTextError(f"{config}={without_secret(location)}: {error.cause}") from None
     except (OSError, ValueError) as error:
         raise SettingsError(f"{config}={without_secret(location)}: {getattr(error, 'strerror', error)}") from None
-
-
-def read_url(config: str, url: str, form: dict[str, str] | None = None, login: str | None = None) -> str:
-    """Return the text at the `file:`, `http:` or `https:` address of a config. This waits for the network."""
-    from http.client import HTTPException  # noqa: PLC0415  # slow to import, and rarely needed
-    from urllib.request import Request, urlopen  # noqa: PLC0415  # same
-
-    if not url.startswith(("file:", "http://", "https://")):
-        raise SettingsError(f"{config}={without_secret(url)}: begin with https://, http:// or file:")
-    try:
-        if url.startswith("file:"):
-            return read_file(config, unquote(urlsplit(url).path))
-        request = Request(url, None if form is None else urlencode(form).encode())  # noqa: S310  # the scheme is checked
-        if login is not None:
-            request.add_unredirected_header("Authorization", f"Basic {base64.b64encode(login.encode()).decode()}")
-        with urlopen(request, timeout=HTTP_SECONDS) as answer:  # noqa: S310  # same
-            return str(answer.read(MAX_FILE_BYTES), "utf-8")
-    except (OSError, ValueError, HTTPException) as error:
-        shown, reason = without_secret(url), getattr(error, "reason", error)
-        if re.match(r"\w+://[^/]*@", url):
-            reason = "an address cannot have a login"
-        elif shown != url and isinstance(error, (ValueError, HTTPException)):
-            reason = "the address or the response is not valid"  # the text of these errors may quote the address
-        raise SettingsError(f"{config}={shown}: {reason}") from None

@@ -15,7 +15,9 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Final
 
-from tautolog.net.security.settings import NotTextError, Settings, SettingsError, read_file
+from tautolog.common import values
+from tautolog.core.configs import definitions
+from tautolog.net.security.settings import NotTextError, Settings, SettingsError, jaas_options, read_file
 
 _VERSIONS: Final = {"TLSv1.2": ssl.TLSVersion.TLSv1_2, "TLSv1.3": ssl.TLSVersion.TLSv1_3}
 _CLIENT_AUTH: Final = {"none": ssl.CERT_NONE, "requested": ssl.CERT_OPTIONAL, "required": ssl.CERT_REQUIRED}
@@ -40,13 +42,32 @@ def server_context(settings: Settings) -> ssl.SSLContext:
 
 
 def client_context(settings: Settings) -> ssl.SSLContext:
-    """Return the context of a client. Without a truststore, it trusts the CAs of the operating system."""
+    """Return the context of a client, for Kafka or HTTP. Without a truststore, it trusts the CAs of the system."""
     context = _restricted(ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT), settings)
     context.check_hostname = settings.get("ssl.endpoint.identification.algorithm", "https").lower() not in {"", "none"}
     _load_key(context, settings)
-    if not _load_trusted(context, settings):
+    if not _load_directory(context, settings) and not _load_trusted(context, settings):
         context.load_default_certs()
     return context
+
+
+def provider_options(settings: Settings, url: str) -> Settings:
+    """Return the `ssl.*` options of `sasl.jaas.config`, which are for the identity provider at `url` (KIP-768).
+
+    As in Kafka, the provider does not get the configs of the connection to the brokers, which often have another CA.
+    """
+    if not url.startswith("https://"):
+        return {}
+    options = {name: value for name, value in jaas_options(settings).items() if name.startswith("ssl.")}
+    for name in options:
+        if name not in definitions.broker():
+            raise SettingsError(f"sasl.jaas.config has the unknown option {name}: correct or remove it")
+    if options:
+        try:
+            client_context(options)
+        except SettingsError as error:
+            raise SettingsError(f"in sasl.jaas.config, {error}") from None
+    return options
 
 
 def keystore(settings: Settings) -> Settings:
@@ -130,6 +151,22 @@ def _as_file(text: str) -> Iterator[str]:
         file.write(text.encode())
         file.flush()
         yield f"/proc/self/fd/{file.fileno()}" if in_memory else file.name
+
+
+def _load_directory(context: ssl.SSLContext, settings: Settings) -> bool:
+    """Trust a directory such as /etc/ssl/certs, as librdkafka does. Return whether the truststore is one."""
+    location = settings.get("ssl.truststore.location")
+    if not location or settings.get("ssl.truststore.certificates"):
+        return False
+    directory = values.path(location)
+    if not os.path.isdir(directory):  # noqa: PTH112  # `Path` raises for a long text, such as a pasted certificate
+        return False
+    if not any(Path(directory).glob("????????.0")):  # OpenSSL finds a CA only by the hash of its name
+        raise SettingsError(
+            f"ssl.truststore.location={location}: run `openssl rehash` in this directory, or name a file"
+        )
+    context.load_verify_locations(capath=directory)
+    return True
 
 
 def _load_trusted(context: ssl.SSLContext, settings: Settings) -> str:

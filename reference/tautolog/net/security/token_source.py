@@ -16,12 +16,15 @@ from urllib.parse import quote_plus
 import attrs
 
 from tautolog.common.oauth import OAuthToken, TokenFetcher, checked_extensions, expiry_of_jwt, without_tuple
-from tautolog.net.security.settings import Settings, SettingsError, jaas_options, read_url, without_secret
+from tautolog.net.security import tls
+from tautolog.net.security.settings import Settings, SettingsError, jaas_options, without_secret
 
 TOKEN_URL: Final = "sasl.oauthbearer.token.endpoint.url"  # noqa: S105  # the name of a config
 TOKEN_FUNCTION: Final = "sasl.oauthbearer.token.function"  # noqa: S105  # same
 EXTENSIONS: Final = "sasl.oauthbearer.extensions"
 """librdkafka's form of the SASL extensions. Java has `extension_NAME` in `sasl.jaas.config`."""
+URLENCODE: Final = "sasl.oauthbearer.header.urlencode"
+"""RFC 6749 asks to encode the client's id and secret, but many providers do not decode them. So it is off (KIP-1025)."""
 
 
 class TokenSource(TokenFetcher):
@@ -44,6 +47,11 @@ class TokenSource(TokenFetcher):
         self.doubted: OAuthToken | None = None
         self._settings = settings
         self._jaas = jaas_options(settings)
+        self._tls_options = tls.provider_options(settings, settings.get(TOKEN_URL, ""))
+        urlencode = settings.get(URLENCODE, "").strip().lower() or "false"
+        if urlencode not in {"true", "false"}:
+            raise SettingsError(f"{URLENCODE}={urlencode}: choose true or false")
+        self._encodes_login = urlencode == "true"
         self._extensions = _java_extensions(self._jaas) | _librdkafka_extensions(settings.get(EXTENSIONS, ""))
 
     def get(self) -> tuple[OAuthToken, bool]:
@@ -69,7 +77,7 @@ class TokenSource(TokenFetcher):
         if name := self._settings.get(TOKEN_FUNCTION):
             token = _token_of_function(name)
         elif (url := self._settings[TOKEN_URL]).startswith("file:"):
-            token = _token_of_file(url)
+            token = self._token_of_file(url)
         else:
             token = self._token_of_endpoint(url)
         return attrs.evolve(token, extensions={**self._extensions, **token.extensions})
@@ -81,8 +89,11 @@ class TokenSource(TokenFetcher):
         form = {"grant_type": "client_credentials"}
         if scope := self._option("scope", "scope"):
             form["scope"] = scope
+        if self._encodes_login:
+            client = quote_plus(client)
+            secret = quote_plus(secret)
         began = time.time()
-        text = read_url(TOKEN_URL, url, form, f"{quote_plus(client)}:{quote_plus(secret)}")
+        text = self._read(url, form, f"{client}:{secret}")
         try:
             response = json.loads(text)
             token = OAuthToken(response["access_token"])
@@ -96,11 +107,15 @@ class TokenSource(TokenFetcher):
     def _option(self, name: str, jaas_name: str) -> str:
         return self._settings.get(f"sasl.oauthbearer.{name}") or self._jaas.get(jaas_name, "")
 
+    def _token_of_file(self, url: str) -> OAuthToken:
+        if not (text := self._read(url).strip()):
+            raise SettingsError(f"{TOKEN_URL}={url}: the file is empty")
+        return OAuthToken(text)
 
-def _token_of_file(url: str) -> OAuthToken:
-    if not (text := read_url(TOKEN_URL, url).strip()):
-        raise SettingsError(f"{TOKEN_URL}={url}: the file is empty")
-    return OAuthToken(text)
+    def _read(self, url: str, form: dict[str, str] | None = None, login: str | None = None) -> str:
+        from tautolog.net.security.web import read_url  # noqa: PLC0415  # slow to import, and rarely needed
+
+        return read_url(TOKEN_URL, url, self._tls_options, form, login)
 
 
 def _token_of_function(name: str) -> OAuthToken:

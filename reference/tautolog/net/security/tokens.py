@@ -18,7 +18,9 @@ from typing import Any, Final
 
 import jwt
 
-from tautolog.net.security.settings import Settings, SettingsError, read_url, without_secret
+from tautolog.net.security import tls
+from tautolog.net.security.settings import Settings, SettingsError, without_secret
+from tautolog.net.security.web import read_url
 from tautolog.net.server.node import Say
 from tautolog.protocol.scram import LoginError
 
@@ -53,6 +55,7 @@ class Tokens:
         self._skew_s = int(settings.get("sasl.oauthbearer.clock.skew.seconds", 0))
         self._refresh_s = _seconds(settings.get("sasl.oauthbearer.jwks.endpoint.refresh.ms", ""))
         self._pause_s = _seconds(settings.get("sasl.oauthbearer.jwks.endpoint.retry.backoff.max.ms", ""))
+        self._tls_options = tls.provider_options(settings, self._url)
         self._say = say
         self._keys = self._read()
         self._outdated = threading.Event()
@@ -100,7 +103,7 @@ class Tokens:
         raise LoginError("invalid token: its signature or its algorithm does not fit its key")
 
     def _read(self) -> list[jwt.PyJWK]:
-        text = read_url(URL, self._url)
+        text = read_url(URL, self._url, self._tls_options)
         keys = []
         with contextlib.suppress(*_INVALID):
             keys = [key for listed in json.loads(text)["keys"] for key in _for_signatures(listed)]

@@ -14,7 +14,8 @@ from support.wire.secured import PASSWORD
 from support.workers import QUICK, running, until
 from tautolog.client import configs as client_config
 from tautolog.local.served import Served
-from tautolog.net.security.settings import SettingsError, read_url
+from tautolog.net.security.settings import SettingsError
+from tautolog.net.security.web import read_url
 from tautolog.protocol.codec import encode_request
 from tautolog.protocol.messages.api_keys import API_VERSIONS
 from tautolog.protocol.messages.api_versions import ApiVersionsRequest
@@ -73,7 +74,7 @@ def test_key_that_is_given_as_a_location_is_not_shown(secured, name, form):
 )
 def test_secret_in_an_address_is_not_shown(url):
     with pytest.raises(SettingsError, match=r"^url=") as refusal:
-        read_url("url", url)
+        read_url("url", url, {})
     assert SECRET not in str(refusal.value)
 
 
