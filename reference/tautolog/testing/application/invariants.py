@@ -3,11 +3,16 @@
 An invariant is a line for the shell. It is broken if it fails, or if it prints anything. The second rule is for a query
 such as `psql -Atc "SELECT id FROM orders WHERE paid AND NOT held"`, which exits with 0 whatever it finds, and would
 otherwise always hold. A line that also prints without any fault gets no verdict, because its output may only say "ok".
+
+An empty line counts, because psql prints a NULL that way. A line that only reports an error gets no verdict either: a
+pipe hides the exit code of a query, and psql exits with 0 after an error in its standard input.
 """
 
 from __future__ import annotations
 
+import re
 from collections.abc import Sequence
+from contextlib import suppress
 from typing import Final
 
 from tautolog.testing.application.check import Interrupted
@@ -20,6 +25,11 @@ RETRY_S: Final = 0.5
 OUTPUT_LINES: Final = 20
 NOT_STARTED: Final = (126, 127)
 """The exit codes with which the shell says that it could not run a command."""
+ERROR: Final = re.compile(r"\b(error|fatal|not found|traceback)\b", re.IGNORECASE)
+
+
+class _HiddenError(CommandFailed):
+    """A line has reported an error, although its exit code is 0."""
 
 
 class Invariants:
@@ -34,14 +44,19 @@ class Invariants:
     def try_out(self, monitor: Monitor) -> None:
         """Give up early if a line cannot work. It may still fail, because the service may create its tables later."""
         __tracebackhide__ = True
-        _require_silence(self._first_failure(monitor, "the start"))
+        with suppress(_HiddenError):
+            _require_silence(self._first_failure(monitor, "the start"))
 
     def check(self, monitor: Monitor, run: str, *, has_faults: bool = True) -> None:
         """Raise `InvariantBroken` if a line fails until the timeout."""
         __tracebackhide__ = True
         deadline = monitor.now() + self._timeout_s
-        while (failure := self._first_failure(monitor, run)) and monitor.now() < deadline:
+        while monitor.now() < deadline:
+            with suppress(_HiddenError):
+                if self._first_failure(monitor, run) is None:
+                    return
             monitor.sleep(RETRY_S)
+        failure = self._first_failure(monitor, run)
         if not has_faults:
             _require_silence(failure)
         if failure:
@@ -53,7 +68,9 @@ class Invariants:
         for name, line in self._lines.items():
             monitor.deadline.stopwatch.wait_for(f"{name} to hold")
             exit_code, output, errors = self._shell.outcome(line, name, self._timeout_s)
-            printed = output.decode(errors="replace").strip().splitlines()
+            printed = [
+                row if row.strip() else "(an empty line)" for row in output.decode(errors="replace").splitlines()
+            ]
             complaints = errors.decode(errors="replace").strip().splitlines()[-OUTPUT_LINES:]
             if exit_code in NOT_STARTED:
                 raise CommandFailed(f"{name} cannot be run: {' / '.join(complaints)}")
@@ -61,6 +78,8 @@ class Invariants:
                 if len(printed) > 2 * OUTPUT_LINES:
                     printed[OUTPUT_LINES:-OUTPUT_LINES] = ["…"]
                 return InvariantFailed(monitor.now(), name, run, exit_code, [*printed, *complaints])
+            if ERROR.search(errors.decode(errors="replace")):
+                raise _HiddenError(f"{name} cannot be run, although it exits with 0: {' / '.join(complaints)}")
         return None
 
 

@@ -23,7 +23,7 @@ def check(tmp_path):
 
 
 def test_silent_command_holds(check):
-    check("echo; echo checked >&2", "test {bootstrap} = broker:1")
+    check("echo checked, 0 errors >&2", "test {bootstrap} = broker:1")
 
 
 def test_invariant_may_come_true_late(check):
@@ -49,3 +49,18 @@ def test_output_is_a_counterexample_only_after_faults(check):
 def test_missing_command_does_not_blame_the_service(check):
     with pytest.raises(CommandFailed, match=r"the invariant cannot be run.*no-such-check"):
         check("./no-such-check")
+
+
+def test_empty_line_is_a_row_with_null(check):
+    with pytest.raises(InvariantBroken, match="prints a counterexample\n  \\(an empty line\\)"):
+        check("echo")
+
+
+@pytest.mark.parametrize("line", ["(echo 'ERROR:  no such column' >&2; exit 1) | sort", "./no-such-check | sort"])
+def test_error_behind_exit_code_0_does_not_hold(check, line):
+    with pytest.raises(CommandFailed, match=r"the invariant cannot be run.*no.such.c"):
+        check(line)
+
+
+def test_error_behind_exit_code_0_may_pass(check):
+    check("test -e table || echo 'Error: no such table' >&2; touch table")
