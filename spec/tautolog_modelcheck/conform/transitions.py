@@ -101,6 +101,11 @@ class Transitions:
         """The rows of a relation in a state."""
         return self._rigid[relation] if relation in self._rigid else state[self._places[relation]]
 
+    def with_rows(self, state: Stored, relation: str, rows: AbstractSet[Row]) -> Stored:
+        """A state with other rows in one relation."""
+        place = self._places[relation]
+        return (*state[:place], rows, *state[place + 1 :])
+
     def rows_of(self, state: Stored, relation: str, prefix: Row) -> set[Row]:
         """The rows of a relation that begin with these elements."""
         rows = self.rows(state, relation)

@@ -7,6 +7,7 @@ agrees with everything that it has seen, and fails when none is left.
 from __future__ import annotations
 
 import itertools
+from collections import deque
 from collections.abc import Hashable, Iterator, Mapping, Sequence
 from functools import lru_cache
 from typing import NamedTuple
@@ -14,11 +15,12 @@ from typing import NamedTuple
 import attrs
 
 from tautolog_modelcheck.conform.transitions import Stored, Transitions
-from tautolog_modelcheck.drive.ids import DifferenceError, Ids, Naming, Rows
+from tautolog_modelcheck.drive.ids import DifferenceError, Ids, Naming, OutOfElementsError, Rows
 from tautolog_modelcheck.drive.interface import Alternative, Interface, Method
 from tautolog_modelcheck.drive.systems import RunningLoopError, System
 from tautolog_modelcheck.traces import element
 from tautolog_spec.language import LanguageError
+from tautolog_spec.language.relations import Kind
 
 
 @attrs.frozen(eq=False)
@@ -45,6 +47,10 @@ class Outcome(NamedTuple):
     effective: frozenset[str] = frozenset()
 
 
+_Pair = tuple[frozenset[Stored], Stored]
+"""The possible states of the model, and the state of code with a bug that has not shown yet."""
+
+
 class Checker:
     """The rules for the calls of a system, and the evidence of all its runs."""
 
@@ -57,6 +63,7 @@ class Checker:
         self.broken_guarantee = lru_cache(maxsize=100_000)(lambda state: transitions.broken_guarantee(None, state))
         self._taken: set[tuple[Method, str]] = set()
         self._returning_bools: set[Method] = set()
+        self._reached = {transitions.initial}
 
     def _calls_of(self, method: Method) -> Iterator[Call]:
         labels = []
@@ -97,8 +104,13 @@ class Checker:
     def note(self, call: Call, result: object, outcomes: Sequence[Outcome]) -> None:
         """Keep the evidence of a call that has agreed with these outcomes."""
         self._taken.update((call.method, action) for outcome in outcomes for action in outcome.effective)
+        self._reached.update(outcome.state for outcome in outcomes)
         if isinstance(result, bool):
             self._returning_bools.add(call.method)
+
+    def view(self, state: Stored) -> list[Rows]:
+        """What `state()` shows of a state."""
+        return [frozenset(self.transitions.rows(state, relation.name)) for relation in self.interface.shown]
 
     def gaps(self) -> list[str]:
         """The reasons why the runs so far cannot count as a test."""
@@ -111,7 +123,53 @@ class Checker:
                 )
             elif self.interface.invisible_actions.issuperset(method.actions) and method not in self._returning_bools:
                 gaps.append(f"{method.name}() must return True or False, because state() cannot show what it does.")
-        return gaps
+        return gaps or list(self._untested_updates())
+
+    def _untested_updates(self) -> Iterator[str]:
+        """A hidden relation may matter to some calls, and yet no call may notice that one update of it is missing."""
+        stored = [relation for relation in self.transitions.model.relations if relation.kind is Kind.STATE]
+        hidden = [relation.name for relation in stored if relation not in self.interface.shown]
+        for method, relation in itertools.product(self.interface.methods, hidden):
+            seen: set[_Pair] = set()
+            is_revealed = any(self._can_tell_apart(pair, seen) for pair in self._omissions(method, relation))
+            if seen and not is_revealed:
+                advice = "" if method in self._returning_bools else " A method that returns True or False shows more."
+                yield (
+                    f"state() must also show {relation}, because no call would reveal it if {method.name}() "
+                    f"did not change it.{advice}"
+                )
+
+    def _omissions(self, method: Method, relation: str) -> Iterator[_Pair]:
+        """The states after each call that changes a relation, in the model and in code that forgets to."""
+        calls = [call for call in self.calls if call.method is method]
+        for before, call in itertools.product(self._reached, calls):
+            for outcome in self.outcomes(before, call):
+                wrong = self.transitions.with_rows(outcome.state, relation, self.transitions.rows(before, relation))
+                if wrong != outcome.state:
+                    yield frozenset([outcome.state]), wrong
+
+    def _can_tell_apart(self, first: _Pair, seen: set[_Pair]) -> bool:
+        """Whether some calls would show the wrong state. `seen` has the pairs that earlier searches have tried."""
+
+        def observation(call: Call, outcome: Outcome) -> object:
+            return self.view(outcome.state), call.method in self._returning_bools and bool(outcome.steps)
+
+        queue = deque([first])
+        while queue:
+            possible, wrong = pair = queue.popleft()
+            if pair in seen:
+                continue
+            seen.add(pair)
+            for call in self.calls:
+                allowed = [outcome for state in possible for outcome in self.outcomes(state, call)]
+                for outcome in self.outcomes(wrong, call):
+                    shown = observation(call, outcome)
+                    agreeing = frozenset(right.state for right in allowed if observation(call, right) == shown)
+                    if not agreeing:
+                        return True
+                    if outcome.state not in agreeing:
+                        queue.append((agreeing, outcome.state))
+        return False
 
 
 class Run:
@@ -128,6 +186,7 @@ class Run:
         self._system = system
         self._transitions = checker.transitions
         self._shown = checker.interface.shown
+        self._view = checker.view
         self._ids = Ids(checker.namings)
         self.possible: tuple[Stored, ...] = (checker.transitions.initial,)
         self.calls: list[Call] = []
@@ -171,7 +230,13 @@ class Run:
             advice = "If that is how the code refuses a call, catch it in the method, and return False."
             raise DifferenceError(f"The call raises {error!r}.", advice) from error
         self._history[-1] = (arguments, result)
-        seen = self._observe()
+        try:
+            seen = self._observe()
+        except OutOfElementsError as error:
+            if error.args[0] in call.method.chosen_sorts:
+                raise
+            problem = f"The code has made a new {error}, but no action of {call.method.name} makes one."
+            raise DifferenceError(problem) from None
         outcomes = [outcome for state in self.possible for outcome in self._checker.outcomes(state, call)]
         agreeing = [outcome for outcome in outcomes if _fits(result, outcome) and self._view(outcome.state) == seen]
         if not agreeing:
@@ -202,9 +267,6 @@ class Run:
         if not isinstance(state, Mapping) or state.keys() != set(names):
             raise DifferenceError(f"state() returns {state!r}, but it must always show {', '.join(names)}.")
         return [self._ids.rows(relation, state[relation.name]) for relation in self._shown]
-
-    def _view(self, state: Stored) -> list[Rows]:
-        return [frozenset(self._transitions.rows(state, relation.name)) for relation in self._shown]
 
     def _explain(self, call: Call, result: object, seen: list[Rows], outcomes: list[Outcome]) -> Iterator[str]:
         """Compare the code with the outcome that is most like it."""

@@ -13,7 +13,7 @@ import attrs
 
 from tautolog_spec.language import Action, LanguageError, Model, Relation, Sort
 from tautolog_spec.language.formulas import relations_in
-from tautolog_spec.language.relations import Kind
+from tautolog_spec.language.relations import Effect, Kind
 
 _Function = TypeVar("_Function", bound=Callable[..., object])
 _MARK: Final = "_tautolog_takes"
@@ -41,11 +41,15 @@ def takes(*alternatives: str | Sequence[str]) -> Callable[[_Function], _Function
 
 @attrs.frozen(eq=False)
 class Method:
-    """A method of the system. `parameters` has those of its actions that it names; the code chooses the others."""
+    """A method of the system. `parameters` has those of its actions that it names; the code chooses the others.
+
+    `chosen_sorts` has the sorts of which a call can add an element that is none of its arguments.
+    """
 
     name: str
     alternatives: tuple[Alternative, ...]
     parameters: Mapping[str, Sort]
+    chosen_sorts: frozenset[str]
 
     @property
     def actions(self) -> tuple[str, ...]:
@@ -119,7 +123,17 @@ def _methods(model: Model, target: object) -> Iterator[Method]:
             alternatives = ((name,),)
         if alternatives is not None:
             listed = [model.action(action) for alternative in alternatives for action in alternative]
-            yield Method(name, alternatives, _parameters(name, getattr(target, name), listed))
+            parameters = _parameters(name, getattr(target, name), listed)
+            yield Method(name, alternatives, parameters, frozenset(_chosen_sorts(listed, parameters)))
+
+
+def _chosen_sorts(actions: Collection[Action], passed: Collection[str]) -> Iterator[str]:
+    for action in actions:
+        for update in action.updates:
+            if update.effect is not Effect.REMOVE:
+                for variable in update.arguments:
+                    if variable in set(update.ranging) or variable.name not in passed:
+                        yield variable.sort.name
 
 
 def _parameters(name: str, method: Callable[..., object], actions: Collection[Action]) -> dict[str, Sort]:

@@ -273,6 +273,29 @@ def test_hidden_relations_are_checked_through_their_effects():
     assert "claim(" in failure(lambda: hiding("claim", "owner = :worker", "owner = 'worker0'"))
 
 
+def test_a_hidden_change_that_no_call_can_reveal_fails():
+    @action(Job)
+    def purge(job):
+        """The queue deletes the data of a cancelled job."""
+        return Step(requires=(cancelled(job), known(job)), updates=(known.remove(job),))
+
+    @action(Job)
+    def submit(job):
+        """A client adds a job that was never cancelled."""
+        return Step(requires=(~known(job), ~cancelled(job)), updates=(known.insert(job), waiting.insert(job)))
+
+    model = attrs.evolve(JOBS, actions=(submit, *JOBS.actions[1:], purge))
+    sizes = {"Job": 1, "Worker": 1}
+    message = failure(jobs_with(purge=lambda self, job: None), model, sizes, walks=0)
+    assert message.startswith("state() must also show known, because no call would reveal it if purge()")
+
+    class Purging(Jobs):
+        def purge(self, job):
+            return self.db.execute("UPDATE jobs SET tries = -1 WHERE state = 'cancelled' AND tries >= 0").rowcount > 0
+
+    drive(model, sizes, Purging, walks=0)
+
+
 def test_a_search_that_is_not_over_fails():
     assert "Use smaller sizes, or raise max_calls" in failure(Jobs, max_calls=100)
 
@@ -407,6 +430,19 @@ def test_calls_get_the_ids_that_the_code_has_made_and_cut_runs_are_reported():
         assert drive(BATCHES, sizes, lambda: QueueWithTokens(chance), own_ids=["Lease"], walks=20).cut > 0
     stale = failure(lambda: QueueWithTokens(chance, "stale"), BATCHES, sizes, own_ids=["Lease"])
     assert "leased(job, lease) does not hold" in stale
+
+
+def test_a_call_whose_actions_make_no_id_cannot_run_out_of_them():
+    class Renewing(QueueWithTokens):
+        def release(self, job, lease):
+            if len(set(self.leases.values()) - {None}) == 2 and self.leases[job] == lease:
+                self.leases[job] = uuid.uuid4()
+            else:
+                super().release(job, lease)
+
+    chance = random.Random(0)
+    message = failure(lambda: Renewing(chance), BATCHES, {"Job": 2, "Lease": 2}, own_ids=["Lease"], walks=20)
+    assert "The code has made a new Lease, but no action of release makes one." in message
 
 
 def test_a_counter_that_passes_its_last_element_is_a_bug_unless_it_is_unbounded():
