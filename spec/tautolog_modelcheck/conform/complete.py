@@ -1,13 +1,15 @@
 """Checks the end of a log that is declared complete: nothing more will happen, so no step may still be owed.
 
-A last state owes a step if a liveness guarantee has its trigger there, and lacks its goal. Their quantifiers range
+A last state owes a step if a liveness guarantee lacks its goal there, and has not had it since its trigger last held.
+The trigger may be gone: a consumer that crashes no longer has the message that it has received. The quantifiers range
 only over the ids that the log names, because "each order is shipped" does not concern an order that nobody has placed.
 """
 
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
+from functools import cache
 from itertools import islice
 from typing import Final, NamedTuple
 
@@ -32,31 +34,75 @@ class Debt(NamedTuple):
     reason: str
 
 
-def debt(transitions: Transitions, events: Sequence[Logged], states: set[Stored], ids: Ids) -> Debt | None:
-    """What one part of a log owes, if each of its last `states` owes something."""
+class Moment(NamedTuple):
+    """The possible `states` after a `line`, and those that the system may have `passed` since the moment before."""
+
+    line: int
+    states: set[Stored]
+    passed: set[Stored]
+
+
+def debt(
+    transitions: Transitions,
+    events: Sequence[Logged],
+    states: set[Stored],
+    ids: Ids,
+    moments: Callable[[], Sequence[Moment]],
+) -> Debt | None:
+    """What one part of a log owes, if each of its last `states` owes something. Its `moments` cost a second run."""
     named, open_sorts = _named(transitions.model, events)
-    broken: dict[Stored, tuple[Transitions, Liveness]] = {}
-    for state in states:
+    guarantees = transitions.model.liveness
+    moments = cache(moments)
+
+    def narrowed_to(last_states: set[Stored]) -> Transitions:
         elements = {sort: set(numbers) for sort, numbers in named.items()}
-        for sort, number in _changed_elements(transitions, state, open_sorts & named.keys()):
-            elements[sort].add(number)
-        narrowed = transitions.narrowed(elements)
-        for guarantee in transitions.model.liveness:
-            if narrowed.holds(guarantee.trigger, state) and not narrowed.holds(guarantee.goal, state):
-                broken[state] = narrowed, guarantee
+        for state in last_states:
+            for sort, number in _changed_elements(transitions, state, open_sorts & named.keys()):
+                elements[sort].add(number)
+        return transitions.narrowed(elements)
+
+    @cache
+    def earlier_trigger(index: int) -> int:
+        return _unanswered_trigger(narrowed_to(states), guarantees[index], moments())
+
+    broken: dict[Stored, tuple[Transitions, Liveness, str]] = {}
+    for state in states:
+        narrowed = narrowed_to({state})
+        for index, guarantee in enumerate(guarantees):
+            if narrowed.holds(guarantee.goal, state):
+                continue
+            if narrowed.holds(guarantee.trigger, state):
+                broken[state] = narrowed, guarantee, ""
+                break
+            if line := earlier_trigger(index):
+                broken[state] = narrowed, guarantee, f", although the trigger held after line {line}"
                 break
         else:
             return None
     state = min(broken, key=sorted_rows)
-    narrowed, guarantee = broken[state]
+    narrowed, guarantee, since = broken[state]
     part, values = narrowed.false_part(guarantee.goal, state, {})
     reason = f"{formula_text(part)} is false"
     if values:
         reason += f" for {_as_logged(values, ids)}"
+    reason += since
     steps = sorted(_fair_steps(transitions, guarantee, state, part, values), key=lambda step: step.rank)
     if not steps:
         return Debt(guarantee.name, f"{reason}, and no fair action is enabled, so the model is stuck, too")
     return Debt(guarantee.name, f"{steps[0].action}({_as_logged(steps[0].values, ids)}) is owed, because {reason}")
+
+
+def _unanswered_trigger(transitions: Transitions, guarantee: Liveness, moments: Sequence[Moment]) -> int:
+    """The last line after which the trigger has certainly held, if the goal certainly has not since then, or 0."""
+    trigger = transitions.search((), guarantee.trigger, ())
+    goal = transitions.search((), guarantee.goal, ())
+    # The trigger goes first, because most logs that come here never have it, and a false goal may cost all ids.
+    for position in reversed(range(len(moments))):
+        moment = moments[position]
+        if all(list(trigger(state)) for state in moment.states):
+            since = [moment.states, *(later.passed for later in moments[position + 1 :])]
+            return 0 if any(list(goal(state)) for states in since for state in states) else moment.line
+    return 0
 
 
 def _named(model: Model, events: Sequence[Logged]) -> tuple[dict[str, set[int]], set[str]]:

@@ -6,16 +6,17 @@ guarantee only if each of its possible behaviours does.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
+from functools import partial
 
 import attrs
 
-from tautolog_modelcheck.conform.complete import debt
+from tautolog_modelcheck.conform.complete import Moment, debt
 from tautolog_modelcheck.conform.first_vocabulary import with_new_names
 from tautolog_modelcheck.conform.ids import Ids
 from tautolog_modelcheck.conform.trace_file import Logged, Recording
 from tautolog_modelcheck.conform.transitions import Blocked, Stored
-from tautolog_modelcheck.conform.validate import Conformance, Validator
+from tautolog_modelcheck.conform.validate import Conformance, Validator, batches
 from tautolog_spec.language.models import Model
 
 
@@ -24,6 +25,7 @@ class _SafeValidator(Validator):
 
     needs_ghosts = True
     broken = ""
+    _passed: set[Stored] | None = None
 
     def run(self, recording: Recording, ids: Mapping[int, Ids] | None = None) -> Conformance:
         self.broken = self._transitions.broken_guarantee(None, self._transitions.initial)
@@ -42,9 +44,20 @@ class _SafeValidator(Validator):
         for events, states in zip(parts, self.last_states, strict=True):
             accepted += sum(not event.begins_part for event in events)
             line = max((event.line for event in events), default=1)
-            if owed := debt(self._transitions, events, states, ids.get(line, {})):
+            if owed := debt(self._transitions, events, states, ids.get(line, {}), partial(self._moments, events)):
                 return Conformance("violated", accepted, line, owed.reason, len(states), guarantee=owed.guarantee)
         return None
+
+    def _moments(self, events: Sequence[Logged]) -> list[Moment]:
+        """Follow an accepted part again, and keep all its states. Few logs need them, and they take much memory."""
+        self.states = {self._transitions.initial}
+        moments = [Moment(events[0].line if events and events[0].begins_part else 1, self.states, self.states)]
+        for batch in batches(event for event in events if not event.begins_part):
+            self._passed = set()
+            [self.states] = self._through(batch).values()
+            moments.append(Moment(batch[-1].line, self.states, self._passed | self.states))
+        self._passed = None
+        return moments
 
     def _reached(self, event: Logged, states: set[Stored]) -> set[Stored]:
         safe = set()
@@ -55,6 +68,8 @@ class _SafeValidator(Validator):
                     safe.add(reached)
                 elif all(self._sees(seen, reached) for seen in event.seen):
                     self.broken = broken
+        if self._passed is not None:
+            self._passed |= safe
         return safe
 
     def _why(self, event: Logged, states: set[Stored], ids: Ids) -> Blocked:  # noqa: ARG002  # the caller finds out why

@@ -8,7 +8,7 @@ no state is possible.
 from __future__ import annotations
 
 import itertools
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from functools import partial
 
 import attrs
@@ -98,7 +98,7 @@ class Validator:
         self.states = {self._transitions.initial}
         self.last_states = []
         accepted = 0
-        for batch in _batches(recording.events):
+        for batch in batches(recording.events):
             if batch[0].begins_part:
                 self.last_states.append(self.states)
                 self.states = {self._transitions.initial}
@@ -264,7 +264,7 @@ def _row_as_logged(ids: Ids, sorts: tuple[Sort, ...], row: tuple[int, ...]) -> t
     return tuple(id_of(ids, sort, number) for sort, number in zip(sorts, row, strict=False))
 
 
-def _batches(events: tuple[Logged, ...]) -> Iterator[tuple[Logged, ...]]:
+def batches(events: Iterable[Logged]) -> Iterator[tuple[Logged, ...]]:
     """The events in order.
 
     Events with the same time are in one batch.

@@ -10,7 +10,7 @@ import pytest
 from support import order_model
 from support.calls import python_steps
 from support.lock_model import outcome, write_lock
-from support.order_model import ORDERS, Order, Worker, cancelled, owns, shipped, step, steps
+from support.order_model import ORDERS, Order, Worker, cancelled, owns, placed, shipped, step, steps
 from support.sizes import size
 from tautolog.testing import assert_conforms
 from tautolog.testing.conforms import Inconclusive
@@ -84,6 +84,24 @@ def test_complete_log_names_the_step_that_is_owed(bounds):
     first, second, *_ = failure(KEPT_MONEY, bounds=bounds, complete=True).splitlines()
     assert first == "the end after line 9 breaks the guarantee money_returns of orders: Money is refunded."
     assert second.startswith("  refund(order='order-3', payment='payment-3') is owed, because ")
+
+
+@pytest.mark.parametrize("bounds", [None, {"Order": 500}], ids=["plain", "indexed"])
+def test_goal_is_still_owed_after_its_trigger_has_gone(bounds):
+    def check(trigger, goal, events):
+        model = attrs.evolve(ORDERS, liveness=(Liveness("ends", trigger, goal, ("ship",), "It ends.", "test"),))
+        assert_conforms(events, model, bounds=bounds, complete=True)
+
+    is_placed, is_shipped, is_owned = exists(Order, placed), exists(Order, shipped), exists(Worker, Order, owns)
+    lost = [*steps("place charge ship", 1), {"part": 2}, *steps("place cancel", 2)]
+    with pytest.raises(AssertionError, match=r"the end after line 6 (.|\n)* the trigger held after line 5"):
+        check(is_placed, is_shipped, lost)
+    check(is_owned, is_shipped, lost)  # no trigger in the second part
+
+    # The goal comes and goes after the trigger, also within one moment.
+    is_new = is_placed & ~is_owned
+    check(is_new, is_owned, steps("place charge ship", 1))
+    check(is_new, is_owned, [step("place", 1, time=1), step("charge", 1, time=2), step("ship", 1, time=2)])
 
 
 def test_each_part_of_a_complete_log_must_be_finished():
