@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import functools
+import inspect
 from collections.abc import Callable, Coroutine
 from contextvars import ContextVar
-from typing import Any, Final, ParamSpec
+from types import CoroutineType
+from typing import Any, Final, ParamSpec, cast
 
 from tautolog.testing.simulation.runtime import threads
 
@@ -14,6 +16,13 @@ Parameters = ParamSpec("Parameters")
 
 _is_blocked: Final = ContextVar("is_blocked", default=False)
 """Whether a plain caller is inside such a method, which may await others."""
+_handed_out: Final[list[CoroutineType[Any, Any, Any]]] = []
+"""The coroutines that may not have begun. Each run has a process of its own."""
+
+
+def never_awaited() -> list[CoroutineType[Any, Any, Any]]:
+    """The calls that have not begun. Without its `await`, an assertion would check nothing, and the test would pass."""
+    return [call for call in _handed_out if inspect.getcoroutinestate(call) == inspect.CORO_CREATED]
 
 
 def _is_plain() -> bool:
@@ -36,6 +45,7 @@ def blocks_plain_callers(method: Callable[Parameters, Coroutine[Any, Any, Any]])
         __tracebackhide__ = True
         coroutine = method(*arguments, **options)
         if not _is_plain() or _is_blocked.get():
+            _handed_out[:] = [*never_awaited(), cast("CoroutineType[Any, Any, Any]", coroutine)]
             return coroutine
         token = _is_blocked.set(True)
         try:

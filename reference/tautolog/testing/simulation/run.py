@@ -30,6 +30,7 @@ from tautolog.sim.scheduler import SECOND
 from tautolog.sim.server_process import ServerProcess
 from tautolog.sim.world import World
 from tautolog.testing.application.check import BLIND_SPOTS, chosen
+from tautolog.testing.simulation.blocking import never_awaited
 from tautolog.testing.simulation.programs import Launcher, Prepared
 from tautolog.testing.simulation.runtime import loading
 from tautolog.testing.simulation.runtime.application import Application, Launch
@@ -69,6 +70,10 @@ LOG_LINES: Final = 40
 
 class TimeLimit(AssertionError):  # noqa: N818  # named after what happened
     """A test did not end within the simulated time."""
+
+
+class MissingAwaitError(AssertionError):
+    """An async test has called a method of the world, and has not awaited it."""
 
 
 @attrs.frozen
@@ -258,7 +263,7 @@ def run(test: Prepared, settings: Settings, conditions: Conditions, place: Path,
             )
         else:
             world.run_for(0)  # raises `CannotSimulate`, even if a library has caught it
-            error = main.exited or main.main.exception()
+            error = main.exited or main.main.exception() or _missing_await()
     except (NodeFailed, SimulatorError, CannotSimulate, asyncio.CancelledError) as failure:
         error = failure
     leave_process()
@@ -286,6 +291,12 @@ def run(test: Prepared, settings: Settings, conditions: Conditions, place: Path,
         doubts=launcher.doubts(with_blind_spots=BLIND_SPOTS not in settings.allow),
         files=loading.read,
     )
+
+
+def _missing_await() -> MissingAwaitError | None:
+    if calls := never_awaited():
+        return MissingAwaitError(f"the test never awaits {calls[0].__name__}(), so that call has done nothing")
+    return None
 
 
 def _is_skip(error: BaseException) -> bool:
@@ -333,7 +344,10 @@ def _name(error: BaseException) -> str:
 def _describe(error: BaseException, notes: list[str]) -> str:
     """The traceback as pytest shows it with `--tb=short`."""
     lines = [f"Note: {note}" for note in notes]
-    if isinstance(error, (CannotSimulate, TimeLimit)):
+    calls = traceback.extract_tb(error.__traceback__)
+    if any(call.name in {"assume", "reject"} and "/hypothesis/" in call.filename for call in calls):
+        lines.append("Note: a seed has only one example. Write the condition as .filter() of its strategy in inputs=.")
+    if isinstance(error, (CannotSimulate, TimeLimit, MissingAwaitError)):
         return "\n".join([str(error), *(lines if isinstance(error, TimeLimit) else ())])
     import pytest  # noqa: PLC0415  # a test can also be called without pytest's session
 

@@ -7,6 +7,7 @@ from unittest import mock
 
 import attrs
 import pytest
+from hypothesis import assume
 from hypothesis import strategies as st
 
 from support.order_model import ORDERS, step
@@ -149,3 +150,8 @@ def test_session_shows_a_failure_before_it_is_shrunk(pytester, monkeypatch, requ
     assert "Inputs:\n  amount = 2\n" in summary
     assert "test_given: @given does not work with @simulated" in summary
     assert "2 failed" in summary
+
+
+def test_assume_is_refused_with_advice(project):
+    failure = project.failure(lambda world, amount: assume(amount), faults=(), inputs={"amount": st.just(0)})
+    assert "Write the condition as .filter()" in failure

@@ -86,3 +86,16 @@ def test_pipeline_of_workers_has_finished_after_faults(project):
 
     faults = ("kill", "cut-off", "pause", "power-off")
     assert not project.failure(test, seeds=seeds(2, 40), faults=faults, limit_seconds=1800)
+
+
+def test_call_without_await_fails_the_test(project):
+    async def test(world):
+        await with_orders(world)
+        world.settled()
+
+    async def with_tasks(world):
+        tasks = [asyncio.create_task(world.until(bool)) for _ in range(2)]
+        tasks[0].cancel()
+
+    assert "the test never awaits settled(), so that call has done nothing" in project.failure(test)
+    assert not project.failure(with_tasks)
