@@ -15,7 +15,8 @@ from tools.markdown import definitions, prose, table
 
 PUBLIC = {
     "tautolog.worker": "Handlers in a consumer group. Guide: [write a worker](../how-to/write-a-worker.md).",
-    "tautolog.testing": "Tests with real brokers or in the simulator. See also the [pytest fixtures](fixtures.md#fixtures).",
+    "tautolog.testing": "Tests with real brokers or in the simulator. "
+    "See also the [pytest fixtures](../how-to/test-with-pytest.md#fixtures).",
     "tautolog.embedded": "Brokers on [your own clock, network and disks](../how-to/simulate.md#bring-your-own-network-clock-and-disk).",
     "tautolog_checkers": "Checks a [history](histories.md), as [`tautolog check`](checkers.md) does.",
     "tautolog.campaign": "Runs the simulator, as [`tautolog simulate`](../how-to/simulate.md) does.",

@@ -10,7 +10,13 @@ and `commits`. A node never calls the application: it puts events into a queue, 
 
 These rules of librdkafka surprise applications, so the clients follow them:
 
-* `poll` and `flush` look for signals every 0.2 s.
+* `poll` and `flush` look for signals every 0.2 s. In `consume`, a signal handler runs only when the call returns. If
+  the handler raises, as `sys.exit` does, the batch is lost although its offsets are stored; `poll` can lose one record.
+* `seek` does not change the stored offset.
+* `produce` only queues a record, which can be lost without `flush`. Only its callback learns of a failed delivery.
+* Without `enable.idempotence`, a retry can write a record twice or out of order.
+* A consumer loses its partitions after `max.poll.interval.ms` without a poll, or `session.timeout.ms` without a
+  response to its heartbeats. Their stored offsets are not committed.
 * If a rebalance callback raises, `poll` and `consume` still take their records and store the offsets, and raise afterwards. If `on_commit`
   raises, `consume` drops the next record and ends. If a delivery callback raises in `commit_transaction`, the transaction can still commit.
 * `consume` runs callbacks in the middle of a batch, and an error such as `_MAX_POLL_EXCEEDED` can be at any place in it.
