@@ -17,7 +17,7 @@ from urllib.parse import quote, unquote, urlsplit
 from urllib.request import OpenerDirector, Request
 
 from tautolog.client.errors import Failed, InvalidInput
-from tautolog.net.security import web
+from tautolog.common import http_requests
 
 ANSWER_SECONDS: Final = 5.0
 PAUSE_SECONDS: Final = 2.0
@@ -64,7 +64,7 @@ class Registry:
 
     def __init__(self, urls: str, login: str | None = None) -> None:
         self._servers = [_server(url.strip(), login) for url in urls.split(",")]
-        self._opener = web.opener({})
+        self._opener = http_requests.opener()
         self._failure: tuple[float, str, bool] = (0.0, "", False)
 
     def __str__(self) -> str:
@@ -172,7 +172,7 @@ def _ask(opener: OpenerDirector, url: str, login: str | None, path: str) -> dict
     accepted = {"Accept": "application/vnd.schemaregistry.v1+json, application/json"}
     request = Request(f"{url}/{path}", headers=accepted)  # noqa: S310  # `_server` allows only HTTP
     if login:
-        web.add_login(request, login)
+        http_requests.add_login(request, login)
     try:
         try:
             answer = opener.open(request, timeout=ANSWER_SECONDS)

@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import Final
 
 from tautolog.common import values
+from tautolog.common.tls_contexts import new_context
 from tautolog.core.configs import definitions
 from tautolog.net.security.settings import NotTextError, Settings, SettingsError, jaas_options, read_file
 
@@ -30,7 +31,7 @@ _BLOCK: Final = re.compile(
 
 def server_context(settings: Settings) -> ssl.SSLContext:
     """Return the context of a listener."""
-    context = _restricted(ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), settings)
+    context = _restricted(new_context(for_server=True), settings)
     context.options |= ssl.OP_NO_TICKET  # a resumed session would skip the check of the client's certificate
     context.num_tickets = 0
     if not _load_key(context, settings):
@@ -43,7 +44,7 @@ def server_context(settings: Settings) -> ssl.SSLContext:
 
 def client_context(settings: Settings) -> ssl.SSLContext:
     """Return the context of a client, for Kafka or HTTP. Without a truststore, it trusts the CAs of the system."""
-    context = _restricted(ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT), settings)
+    context = _restricted(new_context(), settings)
     context.check_hostname = settings.get("ssl.endpoint.identification.algorithm", "https").lower() not in {"", "none"}
     _load_key(context, settings)
     if not _load_directory(context, settings) and not _load_trusted(context, settings):
@@ -115,8 +116,6 @@ def _restricted(context: ssl.SSLContext, settings: Settings) -> ssl.SSLContext:
     if not versions:
         raise SettingsError(f"ssl.enabled.protocols={enabled}: choose TLSv1.2, TLSv1.3 or both")
     context.minimum_version, context.maximum_version = versions[0], versions[-1]
-    context.options |= ssl.OP_NO_RENEGOTIATION
-    context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN  # as in Java, each certificate of a truststore is trusted
     return context
 
 
