@@ -38,8 +38,9 @@ then names the known exceptions, and lists the tools and any models that check t
 
 - **test-broker** is [`tautolog test-broker`](../how-to/test-a-broker.md), `KafkaMachine` and `Cluster`. They print the
   first sentence. Their checks have [limits](stateful-test.md#guarantees-and-their-limits).
-- **Checkers** read the history of `tautolog check`, `record` or `simulate`. [Rules](checkers.md#rules) decide which
-  anomalies fail a run. `test-broker` counts those with a † as `history-anomaly`.
+- **Checkers** read the history of `tautolog check`, `record` or `simulate`.
+  [Rules](../how-to/check-your-kafka.md#rules) decide which anomalies fail a run. `test-broker` counts those with a † as
+  `history-anomaly`.
 - The **simulator** checks invariants inside Tautolog's brokers. It prints `broker-failed` for all of them, so search
   for the sentence. Those of *older simulators* occur only in saved runs.
 - **`tautolog test`** checks [your application](../how-to/test-my-application.md). In Python, the name is the exception.

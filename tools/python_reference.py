@@ -17,9 +17,9 @@ PUBLIC = {
     "tautolog.worker": "Handlers in a consumer group. Guide: [write a worker](../how-to/write-a-worker.md).",
     "tautolog.testing": "Tests with real brokers or in the simulator. "
     "See also the [pytest fixtures](../how-to/test-with-pytest.md#fixtures).",
-    "tautolog.embedded": "Brokers on [your own clock, network and disks](../how-to/simulate.md#bring-your-own-network-clock-and-disk).",
-    "tautolog_checkers": "Checks a [history](histories.md), as [`tautolog check`](checkers.md) does.",
-    "tautolog.campaign": "Runs the simulator, as [`tautolog simulate`](../how-to/simulate.md) does.",
+    "tautolog.embedded": "Brokers on [your own clock, network and disks](../how-to/run-property-tests-in-ci.md#bring-your-own-network-clock-and-disk).",
+    "tautolog_checkers": "Checks a [history](histories.md), as [`tautolog check`](../how-to/check-your-kafka.md#check-a-history) does.",
+    "tautolog.campaign": "Runs the simulator, as [`tautolog simulate`](../how-to/run-property-tests-in-ci.md#run-a-campaign) does.",
     "tautolog_spec": "The [formal models](models.md), [their language](model-language.md) and the bug catalogue.",
     "tautolog_modelcheck": "Proves and explores a [model](models.md), and tests code against it.",
 }

@@ -84,7 +84,7 @@ def test_the_json_document(call):
     assert {"load_seconds", "check_seconds", "witness_seconds"} <= set(entry)
     assert entry["witness"] == [2]
     assert entry["model"] == "register"
-    reference = Path(__file__).parents[3] / "docs" / "reference" / "checkers.md"
+    reference = Path(__file__).parents[3] / "docs" / "how-to" / "check-your-kafka.md"
     documented = re.search(r'\{"verdict", "files": \[\{(.*?)\}\]\}', reference.read_text(), re.DOTALL)[1]
     assert set(entry) == set(re.findall(r'"(\w+)"', documented)), "exactly what the reference says"
 

@@ -22,6 +22,7 @@ from tautolog_checkers.kafka.rules import (
 from tautolog_checkers.kafka.worker_events import WORKER
 
 REFERENCE = Path(__file__).parents[3] / "docs/reference"
+RULES = "../how-to/check-your-kafka.md"
 SECTIONS = dict(re.findall(r"^### `(.+?)`\n(.+?)(?=^##|\Z)", (REFERENCE / "anomalies.md").read_text(encoding="utf-8"), re.MULTILINE | re.DOTALL))  # fmt: skip
 
 
@@ -46,11 +47,11 @@ def test_example_history_has_its_anomaly(name):
 
 
 def test_every_name_and_setting_of_rules_is_in_the_reference():
-    page = named("checkers.md")
+    page = named(RULES)
     assert set(NAMED) <= page
     settings = ",".join(page)
     assert all(f"{name}=" in settings for name in SETTINGS)
-    text = (REFERENCE / "checkers.md").read_text("utf-8")
+    text = (REFERENCE / RULES).read_text("utf-8")
     derived = re.findall(r"^\| `(\S+)` \| as `(\S+)`, plus `forbid=(\S+)` \|$", text, re.MULTILINE)
     for name, base, added in derived:
         assert named_rules(name).forbidden == named_rules(base).forbidden | set(added.split("+"))

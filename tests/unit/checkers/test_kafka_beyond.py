@@ -523,7 +523,7 @@ def test_producer_id_minus_one_means_no_producer():
 
 
 def test_compacted_history_holds_with_the_documented_rules():
-    page = (Path(__file__).parents[3] / "docs/reference/checkers.md").read_text(encoding="utf-8")
+    page = (Path(__file__).parents[3] / "docs/how-to/check-your-kafka.md").read_text(encoding="utf-8")
     (allowed,) = re.findall(r"`(allow=unseen[^`]*)`", page)
     history = History().send(0, "x", 0, "a").send(0, "x", 1, "b").send(0, "x", 3, "d")
     history.poll(1, {"x": [[0, "a"]]}).poll(1, {"x": [[3, "d"]]}).poll(2, {"x": [[0, "a"], [3, "d"]]})
