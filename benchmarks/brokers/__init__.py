@@ -8,6 +8,11 @@ The values of librdkafka's loads are JSON with random ids. A turn ends early aft
 stays in the page cache, and the speed of the disk matters only to the systems that call `fsync`. CPU times include the kernel's, and are
 added up over three brokers. Gigabytes count uncompressed values.
 
+While the first figure of a row is unclear and time is left, the row gets up to three times as many rounds. From six
+turns on, a range leaves out the highest and the lowest result, and from nine on, two of each. `published.json` has
+every turn. Where the client uses most of the CPU, compare the brokers' CPU seconds in
+`python -m benchmarks.publish --details`.
+
 These rows show what limits Tautolog. To profile one, run `perf record -e cpu-clock -p PIDS` during its turn.
 
 * `connections`: each request needs one read and one write of a socket. The requests of one iteration of the event loop already share

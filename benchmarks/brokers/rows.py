@@ -94,7 +94,7 @@ def rows(scale: float = 1.0) -> list[Row]:
     many = "40 producers, 10 groups, 12 partitions, 500 records/s of 300 B"
     stored = max(1000, int(400_000 * scale))
     return [
-        Row("single", ONE, single, _single("1"), requests, warm_share=12),
+        Row("single", ONE, f"librdkafka: {single}", _single("1"), requests, warm_share=12),
         Row("produce-16kb", ONE, "batches of 16 KB", _batches(1000, 16_384, "1")),
         Row("produce-1mb", ONE, "batches of 1 MB, records of 1 KB", _batches(1000, 1_000_000, "1"), record_bytes=1000),
         Row(
@@ -131,7 +131,7 @@ def rows(scale: float = 1.0) -> list[Row]:
             overhead_s=2,
         ),
         *_on_slow_disk(single, many),
-        Row("queues-requests", QUEUES, single, queue_loads.requests, requests, 0.5, 0.3),
+        Row("queues-requests", QUEUES, f"pre-encoded: {single}", queue_loads.requests, requests, 0.5, 0.3),
         Row(
             "queues-latency",
             QUEUES,

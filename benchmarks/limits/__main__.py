@@ -16,7 +16,7 @@ from pathlib import Path
 from benchmarks.framework import positive, scratch
 from benchmarks.limits import brokers, cold_reads, coordinators, partitions, recovery
 
-PAGE = Path(__file__).parents[2] / "docs" / "explanation" / "scaling.md"
+PAGE = Path(__file__).parents[2] / "docs" / "explanation" / "benchmarks.md"
 PARTS = {
     "partitions": partitions.rows,
     "recovery": recovery.rows,
