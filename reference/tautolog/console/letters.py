@@ -68,6 +68,8 @@ def discard(cluster: Cluster, asked: Row) -> Row:
             for letter in letters:
                 marks.prepare()
                 marks.add(letter)
+    if conflicts := marks.conflicts():
+        raise Failed("; ".join(conflicts))
     return {"discarded": len(letters)}
 
 

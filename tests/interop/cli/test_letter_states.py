@@ -2,6 +2,7 @@
 
 import json
 import math
+import time
 from types import SimpleNamespace
 
 import pytest
@@ -12,7 +13,7 @@ from support.served import wait_for
 from support.wire.raw_client import RawClient
 from tautolog.cli.main import tautolog
 from tautolog.client.cluster import Cluster
-from tautolog.client.letters import sending_back, superseding
+from tautolog.client.letters import marking, sending_back, superseding
 from tautolog.protocol.records.record import Record
 
 
@@ -158,6 +159,60 @@ def test_record_that_arrives_during_the_redrive_is_noticed(shop, monkeypatch, fr
     monkeypatch.setattr(superseding.LaterRecords, "catch_up", catch_up_and_write)
     monkeypatch.setattr(sending_back, "FRESH_SECONDS", fresh_seconds)
     assert finding in shop.letters("redrive", "--all", code=1)
+
+
+def interrupt(monkeypatch, owner, method, act):
+    """Let another operator act once, after the first call of a method."""
+    original, acts = getattr(owner, method), [act]
+
+    def call_and_act(*arguments, **options):
+        result = original(*arguments, **options)
+        if acts:
+            acts.pop()()
+        return result
+
+    monkeypatch.setattr(owner, method, call_and_act)
+
+
+@pytest.mark.parametrize(("verb", "state"), [("discard", "discarded"), ("redrive", "redriven")])
+def test_redrive_leaves_out_a_letter_that_another_operator_has_taken(shop, monkeypatch, verb, state):
+    for name in (b"a", b"b", b"c"):
+        shop.fail(name, name)
+    interrupt(monkeypatch, marking.Marker, "prepare", lambda: shop.letters(verb, "--offset", 1))
+    output = shop.letters("redrive", "--all", "--rate", 4)
+    assert shop.states() == ["redriven", state, "redriven"]
+    assert shop.values()[3:].count("b") == {"discard": 0, "redrive": 1}[verb]
+    assert f"left out 1 dead letter whose state another operator has changed to {state}" in output
+
+
+@pytest.mark.parametrize(
+    ("ours", "theirs", "finding"),
+    [
+        ("redrive", "discard", "was sent although it was being discarded"),
+        ("discard", "redrive", "was sent although it was being discarded"),
+        ("redrive", "redrive", "was sent twice"),
+    ],
+)
+def test_operators_who_take_a_letter_at_the_same_moment_are_told(shop, monkeypatch, ours, theirs, finding):
+    shop.fail(b"a", b"a")
+    interrupt(monkeypatch, marking.Marker, "prepare", lambda: shop.letters(theirs, "--all"))
+    assert f"{shop.dead}:0:0 {finding}" in shop.letters(ours, "--all", code=1)
+    assert shop.states() == ["redriven"]
+
+
+def test_slow_redrive_marks_a_letter_before_it_waits_and_does_not_wait_for_skipped_ones(shop, monkeypatch):
+    for key, value in ((b"a", b"1"), (b"b", b"1"), (b"b", b"2"), (b"b", b"3")):
+        shop.fail(key, value)
+    waits = []
+
+    def sleep(seconds):
+        waits.append(shop.states())
+        clock.monotonic = lambda before=clock.monotonic: before() + seconds
+
+    clock = SimpleNamespace(monotonic=time.monotonic, sleep=sleep)
+    monkeypatch.setattr(sending_back, "time", clock)
+    shop.letters("redrive", "--all", "--superseded", "skip", "--rate", 0.01)
+    assert waits == [["redriven", "open", "open", "open"]]
 
 
 def test_console_shows_changes_and_counts_the_states(shop, served):

@@ -16,6 +16,7 @@ import click
 
 from tautolog.cli import printing
 from tautolog.cli.errors import Usage
+from tautolog.cli.interrupts import sigterm_as_ctrl_c
 from tautolog.cli.remote import cluster_options
 from tautolog.client.cluster import Cluster
 from tautolog.client.dead_letter import DeadLetterRecord
@@ -137,6 +138,7 @@ def show(topic: str, *, cluster: Cluster, selected: LetterSelection, as_json: bo
 )
 @click.option("--dry-run", is_flag=True, help="Print what would be sent, and send nothing.")
 @cluster_options
+@sigterm_as_ctrl_c()
 def redrive(
     topic: str,
     *,
@@ -187,6 +189,7 @@ def redrive(
 @click.option("--all", "everything", is_flag=True, help="Discard every open dead letter in TOPIC.")
 @click.option("--dry-run", is_flag=True, help="Print what would be discarded, and change nothing.")
 @cluster_options
+@sigterm_as_ctrl_c()
 def discard(
     topic: str, *, cluster: Cluster, selected: LetterSelection, as_json: bool, everything: bool, dry_run: bool
 ) -> None:
@@ -211,7 +214,9 @@ def discard(
     if not number:
         _say_none(selected, topic, err=as_json or dry_run)
     elif not as_json and not dry_run:
-        printing.line(f"discarded {printing.count(number, 'dead letter')} of {topic}")
+        printing.line(f"discarded {printing.count(marks.marked, 'dead letter')} of {topic}")
+    if conflicts := marks.conflicts():
+        raise Failed("; ".join(conflicts))
 
 
 def _choose_states(selected: LetterSelection, verb: str, *, everything: bool) -> None:

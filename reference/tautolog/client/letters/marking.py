@@ -1,9 +1,15 @@
-"""Gives dead letters a state, by appending marks to `DEAD.state`. `states.py` has their format."""
+"""Gives dead letters a state, by appending marks to `DEAD.state`. `states.py` has their format.
+
+A redrive with `--rate` can take hours, and another operator may discard or redrive some of its letters meanwhile. So a
+marker keeps reading the marks. Kafka has no lock, and two operators may still take a letter within the same second.
+The one who marks it last is told of the *conflict*, and a letter that was sent counts as redriven.
+"""
 
 from __future__ import annotations
 
 import math
 import time
+from collections import Counter
 from collections.abc import Iterator, Mapping
 from contextlib import ExitStack, contextmanager
 from typing import Final
@@ -12,14 +18,27 @@ from tautolog.client import inheritance, sending
 from tautolog.client.admin import configs, topics
 from tautolog.client.dead_letter import DeadLetterRecord
 from tautolog.client.errors import Failed
-from tautolog.client.letters.states import SUFFIX, Place, acl_advice, empty_mark, marks
+from tautolog.client.letters.states import (
+    DISCARDED,
+    REDRIVEN,
+    SUFFIX,
+    Place,
+    StateReader,
+    acl_advice,
+    empty_mark,
+    marks,
+)
 from tautolog.client.link import Link
 from tautolog.client.reading.partitions import of_topic
 from tautolog.client.records import NewRecord
+from tautolog.common.text import count
 from tautolog.protocol.errors import ErrorCode
 
 FLUSH_SECONDS: Final = 1.0
 """A command that is killed leaves the letters of this much time open, although it has sent them."""
+FRESH_SECONDS: Final = 0.2
+"""Before a letter is sent, the marks are read again if the last read is older than this."""
+MAX_NAMED: Final = 10
 KEPT: Final = {inheritance.CLEANUP: "delete", **inheritance.FOR_EVER}
 
 
@@ -30,12 +49,19 @@ def marker(link: Link, topic: str, state: str) -> Iterator[Marker]:
         opened = Marker(link, stack.enter_context(sending.sender(link.cluster)), topic, state)
         stack.callback(opened.flush)
         yield opened
+    opened.warn_of_left_out()
 
 
 class Marker:
-    """Use `marker` to open it. Its methods raise `Failed`."""
+    """Use `marker` to open it. Its methods raise `Failed`.
+
+    Attributes:
+        marked: The number of letters that have got the state.
+
+    """
 
     def __init__(self, link: Link, sender: sending.Sender, topic: str, state: str) -> None:
+        self.marked = 0
         self._link = link
         self._sender = sender
         self._topic = topic
@@ -43,8 +69,13 @@ class Marker:
         self._state = state
         self._topic_id = of_topic(link, topic).topic_id.hex()
         self._is_prepared = False
-        self._places: list[Place] = []
+        self._waiting: list[tuple[Place, str]] = []
+        """The letters without their mark, and the states in which they were selected."""
         self._due = 0.0
+        self._reader = StateReader(topic)
+        self._read_at = -math.inf
+        self._left_out: Counter[str] = Counter()
+        self._conflicts: dict[str, list[Place]] = {}
 
     def prepare(self) -> None:
         """Create the topic of the marks, and prove that it accepts them. This comes before the first change."""
@@ -64,23 +95,70 @@ class Marker:
         self._is_prepared = True
         self._due = time.monotonic() + FLUSH_SECONDS
 
+    def leaves_out(self, letter: DeadLetterRecord) -> bool:
+        """Whether another operator has changed the state of a letter since it was selected."""
+        if time.monotonic() > self._read_at + FRESH_SECONDS:
+            self._read_states()
+        record = letter.record
+        state = self._reader.states.of(record.partition, record.offset, record.timestamp)
+        if state == letter.state:
+            return False
+        self._left_out[state] += 1
+        return True
+
+    def warn_of_left_out(self) -> None:
+        for state, number in self._left_out.items():
+            letters = count(number, "dead letter")
+            self._link.cluster.warn(f"left out {letters} whose state another operator has changed to {state}")
+
+    def conflicts(self) -> list[str]:
+        """Name the letters that another operator has taken at the same time. Call this after the last `flush`."""
+        texts = []
+        for outcome, places in self._conflicts.items():
+            names = ", ".join(f"{self._topic}:{place.partition}:{place.offset}" for place in places[:MAX_NAMED])
+            if len(places) > MAX_NAMED:
+                names += f" and {len(places) - MAX_NAMED} more"
+            if len(places) > 1:
+                names = f"each of {names}"
+            texts.append(f"{names} {outcome}, because two operators took it at the same time")
+        return texts
+
     def add(self, letter: DeadLetterRecord) -> None:
         """Mark a letter soon."""
         record = letter.record
-        self._places.append(Place(record.partition, record.offset, record.timestamp))
+        self._waiting.append((Place(record.partition, record.offset, record.timestamp), letter.state))
         if time.monotonic() >= self._due:
             self.flush()
 
     def flush(self) -> None:
         """Write the marks that wait."""
-        if not self._places:
+        if not self._waiting:
             return
         try:
-            self._write(list(marks(self._topic_id, self._state, self._places)))
+            self._read_states()
+            places = [place for place, selected in self._waiting if self._may_mark(place, selected)]
+            self._write(list(marks(self._topic_id, self._state, places)))
         except Failed as error:
             raise Failed(f"some {self._state} letters may still be listed as open: {error.message}") from None
-        self._places.clear()
+        self.marked += len(places)
+        self._waiting.clear()
         self._due = time.monotonic() + FLUSH_SECONDS
+
+    def _read_states(self) -> None:
+        self._reader.catch_up(self._link)
+        self._read_at = time.monotonic()
+
+    def _may_mark(self, place: Place, selected: str) -> bool:
+        """Note a conflict if the letter no longer has the state in which it was `selected`."""
+        theirs = self._reader.states.of(*place)
+        if theirs == selected:
+            return True
+        if {theirs, self._state} == {REDRIVEN, DISCARDED}:
+            self._conflicts.setdefault("was sent although it was being discarded", []).append(place)
+            return self._state == REDRIVEN
+        if theirs == self._state == REDRIVEN:
+            self._conflicts.setdefault("was sent twice", []).append(place)
+        return True
 
     def _write(self, values: list[bytes]) -> None:
         for value in values:

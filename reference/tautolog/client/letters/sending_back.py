@@ -7,13 +7,14 @@ the letter, so it is sent, and the operator is told.
 
 from __future__ import annotations
 
+import math
 import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Final, Literal, NamedTuple
 
 from tautolog.client import sending
 from tautolog.client.errors import Failed
-from tautolog.client.letters.marking import marker
+from tautolog.client.letters.marking import FLUSH_SECONDS, marker
 from tautolog.client.letters.states import REDRIVEN
 from tautolog.client.letters.superseding import LaterRecords, Original, may_be_compacted
 from tautolog.client.link import Link
@@ -27,6 +28,8 @@ LETTER_BYTES: Final = 1000
 """The approximate memory of a letter, besides its content."""
 FRESH_SECONDS: Final = 0.2
 """Before a letter that could be skipped is sent, its source is read again if the last read is older than this."""
+MAX_LATE_SECONDS: Final = 0.1
+"""A redrive with a rate makes up for this much delay, because a sleep often ends late."""
 
 Choice = Literal["skip", "send"] | None
 """What happens to a superseded letter. With None, it depends on whether its source is compacted."""
@@ -95,12 +98,10 @@ class Round:
                 by_source.setdefault(redrive.letter.source, []).append(original)
         self._sources = {name: _Source(link, name, its, choice, progress) for name, its in by_source.items()}
 
-    def verdicts(self, rate: float | None = None) -> Iterator[Verdict]:
-        """Decide about each letter at the last moment, and at most `rate` of them in a second."""
-        begin = time.monotonic()
-        for number, (redrive, original) in enumerate(self._letters):
-            if rate:
-                time.sleep(max(0.0, begin + number / rate - time.monotonic()))
+    def verdicts(self, before_each: Callable[[], None] = lambda: None) -> Iterator[Verdict]:
+        """Decide about each letter at the last moment. `before_each` may wait."""
+        for redrive, original in self._letters:
+            before_each()
             if original is None:
                 yield Verdict(redrive)
             else:
@@ -141,11 +142,33 @@ class Sent(NamedTuple):
     failures: list[str]
 
 
+class _Pace:
+    """Allows `rate` messages in a second. No burst makes up for a stall, because the rate protects the handlers."""
+
+    def __init__(self, rate: float | None, before_long_wait: Callable[[], None]) -> None:
+        self._interval = 1 / rate if rate else 0.0
+        self._before_long_wait = before_long_wait
+        self._due = -math.inf
+
+    def wait(self) -> None:
+        if self._due > time.monotonic() + FLUSH_SECONDS:
+            self._before_long_wait()
+        if (seconds := self._due - time.monotonic()) > 0:
+            time.sleep(seconds)
+
+    def count_message(self) -> None:
+        now = time.monotonic()
+        if self._due < now - MAX_LATE_SECONDS:
+            self._due = now
+        self._due += self._interval
+
+
 def send_back(
     link: Link, topic: str, letter_rounds: Iterable[Round], each: Callable[[Verdict], None], rate: float | None = None
 ) -> Sent:
     """Redrive the letters of a topic, at most `rate` in a second. `each` gets every verdict before its letter is sent.
 
+    A letter whose state has changed since it was selected is left out.
     A failure ends only the messages for its source. Raises `Failed` if the states cannot be stored.
     """
     sources: dict[str, None] = {}
@@ -155,15 +178,24 @@ def send_back(
         # A large message may fit into its topic only when it is compressed.
         sending.sender(link.cluster, codec=Codec.gzip, on_acknowledged=lambda letter, *_: marks.add(letter)) as sender,
     ):
+
+        def mark_all() -> None:
+            sender.flush()
+            marks.flush()
+
+        pace = _Pace(rate, mark_all)
         for letters in letter_rounds:
-            for verdict in letters.verdicts(rate):
+            for verdict in letters.verdicts(pace.wait):
                 letter, message = verdict.redrive
+                if marks.leaves_out(letter):
+                    continue
                 if not verdict.is_skipped:
                     marks.prepare()
                 each(verdict)
                 if verdict.is_skipped or letter.source in sender.failures:
                     continue
                 sources[letter.source] = None
+                pace.count_message()
                 try:
                     sender.send(letter.source, message, token=letter)
                 except Failed:
@@ -177,4 +209,5 @@ def send_back(
             outcomes.fail([name], sender.failures[name])
         else:
             outcomes.succeed(name)
-    return Sent({name: sender.acknowledged[name] for name in sources}, outcomes.failures + overtakings)
+    failures = outcomes.failures + overtakings + marks.conflicts()
+    return Sent({name: sender.acknowledged[name] for name in sources}, failures)

@@ -5,8 +5,8 @@ That topic has one partition, and keeps its records for ever. Each record is a *
     {"topic_id": "5f…", "partition": 0, "state": "redriven", "offsets": [[3, 5], [9, 10]], "max_timestamp": 17…}
 
 A range has its first offset and the one after its last. The last mark that names a letter wins, and a letter without a
-mark is open. Marks are only appended, and only after Kafka has acknowledged the redrive. So two operators never undo
-each other, and a crash leaves a letter open.
+mark is open. Marks are only appended, and only after Kafka has acknowledged the redrive. So a crash leaves a letter
+open. `marking.py` says what happens if two operators take the same letter.
 
 Another letter can get the offset of a marked one, and must be open. `topic_id` tells them apart if the topic was
 created again. `max_timestamp` does so if the log has lost its end, or if the cluster has no ids.

@@ -125,7 +125,8 @@ class LaterRecords:
             return f"{self._topic}:{original.partition}:{offset} is a later record with its key"
         was_in_source = self._starts[original.partition] <= original.offset < self._ends[original.partition]
         if was_in_source and not key.is_in_source and original.value is not None:
-            return "a later tombstone has deleted its key"  # and compaction has since removed both
+            # Compaction removes the tombstone, too. A source that was created again looks the same.
+            return f"{self._topic} no longer has its key, so a later tombstone may have deleted it"
         return None
 
     def overtaken(self, original: Original) -> str | None:
