@@ -226,6 +226,12 @@ class Link:
         self._were_silent.discard(node_id)
         return answer
 
+    def version_used(self, node_id: int, api: Api) -> int:
+        """Return the version of the response that `ask` has just returned from this broker."""
+        version = self._connections[node_id].version(api)
+        assert version is not None
+        return version
+
     def _ask(
         self, connections: dict[int, Connection], node_id: int, api: Api, body: Message, *, once: bool = False
     ) -> Any:

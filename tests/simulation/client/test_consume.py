@@ -106,6 +106,21 @@ def test_follower_reads_added_partitions_and_a_new_topic_of_that_name(world):
     assert warnings == ["topic t was deleted and created again; reading continues at its start"]
 
 
+@calm
+def test_read_to_the_end_does_not_continue_in_a_new_topic_of_that_name(world):
+    cluster = client(world.kafka(1, {"t": 1}), [])
+    write(cluster, "a")
+    with connect(cluster) as link:
+        reader = TopicReader(link, "t", {0: 2}, committed=True, unreadable=pytest.fail)
+        reader.positions = {0: 0}
+        assert [record.value for record in reader.poll()] == [b"a"]
+        topics.delete_topics(link, ["t"]).check()
+        topics.create_topic(link, "t", 1, None, {})
+        write(cluster, "c", "d")
+        with pytest.raises(Failed, match="deleted and created again while it was being read"):
+            follow(reader, 2)
+
+
 @pytest.mark.parametrize("ends", [None, {0: 4}], ids=["follow", "to the end"])
 @calm
 def test_log_that_was_truncated_and_has_grown_again_is_noticed(world, ends):

@@ -90,7 +90,8 @@ class TopicReader:
 
     A log can also lose records that were read, as in an unclean election, and put others at their offsets. The leader
     notices that by the epoch of the last record (KIP-320). A read with ends then fails. A read without end warns, and
-    continues where the logs differ. It also notices a topic that was created again, and with `grows`, new partitions.
+    continues where the logs differ. The same holds for a topic that was created again, because a fetch names the topic
+    by its id. With `grows`, a read without end also notices new partitions.
 
     Attributes:
         compacted: The partitions in which an offset had no record, and belonged to no marker or aborted batch.
@@ -226,14 +227,15 @@ class TopicReader:
             self._link.silent.add(leader)
             self._trouble = error.message
             return []
-        return [data for _, data in step.results(answer) if data is not None]
+        results = step.results(answer, self._link.version_used(leader, step.api))
+        return [data for _, data in results if data is not None]
 
     def _position(self, index: int) -> FetchPosition:
         offset = self.positions[index]
         following, epoch = self._epochs.get(index, (-1, -1))
         if following != offset:  # the caller has moved the position, or has stopped within a batch
             epoch = -1
-        return FetchPosition(self._topic, index, offset, PARTITION_BYTES, last_fetched_epoch=epoch)
+        return FetchPosition(self._topic, index, offset, PARTITION_BYTES, self._topic_id, last_fetched_epoch=epoch)
 
     def _records(self, data: PartitionData) -> Iterator[Fetched]:
         index = data.partition_index
