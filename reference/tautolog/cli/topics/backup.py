@@ -16,6 +16,7 @@ import click
 
 from tautolog.cli import option_types, printing
 from tautolog.cli.errors import Usage
+from tautolog.cli.interrupts import sigterm_as_ctrl_c
 from tautolog.cli.remote import cluster_options, pairs
 from tautolog.cli.windows import require_posix
 from tautolog.client import backup as backups
@@ -29,6 +30,7 @@ from tautolog.client.restore import restore as restore_file
 @click.argument("topic")
 @click.argument("file", type=option_types.Path(dir_okay=False, allow_dash=True))
 @cluster_options
+@sigterm_as_ctrl_c()
 def backup(topic: str, file: str, *, cluster: Cluster) -> None:
     """Back up the records and configs of TOPIC to a new FILE. `-` is standard output.
 
@@ -86,6 +88,7 @@ def _file_or_topic(context: click.Context, parameter: click.Parameter, value: st
 @click.option("--delete-config", "dropped", metavar="NAME", multiple=True, help="Omit a saved config. Repeatable.")
 @click.option("--check", is_flag=True, help="Only check that the file or the store is complete. This needs no cluster.")
 @cluster_options
+@sigterm_as_ctrl_c()
 def restore(
     file: IO[bytes] | str,
     *,

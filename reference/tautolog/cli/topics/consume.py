@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import signal
 import sys
 import time
 from collections import Counter
@@ -15,6 +14,7 @@ from typing import Any, Final, NoReturn
 import click
 
 from tautolog.cli.errors import Usage
+from tautolog.cli.interrupts import sigterm_as_ctrl_c
 from tautolog.cli.remote import cluster_options, option_or_config
 from tautolog.cli.schemas import decoder_for, registry_option
 from tautolog.client import positions, records
@@ -104,9 +104,8 @@ def consume(
     decoding = None if decoder is None else _Decoding(decoder, formatted, cluster.warn)
     write = _Writer(decoding or formatted or records.to_json, limit)
     committed = isolation == "read_committed"
-    before = signal.signal(signal.SIGTERM, _end)
     try:
-        with ExitStack() as stack:
+        with sigterm_as_ctrl_c(), ExitStack() as stack:  # a member must leave its group
             link = stack.enter_context(connect(cluster, CHANGE_MS))
             partitions = positions.partitions_of(link, topic, wanted)
             written = all_offsets(link, partitions, LATEST)  # before `ends`, so that new records do not look hidden
@@ -136,15 +135,10 @@ def consume(
             decoding.fail_if_any()
     except KeyboardInterrupt:
         write.flush()
+        if not follow:  # the output is incomplete
+            raise
     except BrokenPipeError:
         os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())  # or Python prints an error when it exits
-    finally:
-        signal.signal(signal.SIGTERM, before)
-
-
-def _end(_number: int, _frame: Any) -> None:
-    """Treat SIGTERM as Ctrl-C, so that a member leaves its group."""
-    raise KeyboardInterrupt
 
 
 def _stop(error: ClientError) -> NoReturn:
