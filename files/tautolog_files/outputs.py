@@ -36,7 +36,8 @@ NO_FILE: Final = FileKind("", rb"(?!)")
 """For an output that replaces nothing, because an earlier one may be the only evidence of a loss."""
 ANY_FILE: Final = FileKind("a file", rb"")
 """For an output without a fixed beginning."""
-MARKUP: Final = FileKind("HTML or XML", rb"(\xef\xbb\xbf)?\s*<")
+HTML: Final = FileKind("an HTML page", rb"(?i)<!doctype html")
+JUNIT: Final = FileKind("a JUnit report", rb"(<\?xml[^>]*>)?\s*<testsuite")
 
 
 def require_replaceable(path: Path, kind: FileKind) -> None:

@@ -39,9 +39,9 @@ TOPIC_PARTITIONS = [TopicPartition(TOPIC, part) for part in range(PARTITIONS)]
 RULES = "at-least-once"
 """The rules of the checkers for the demo's clients. The history names them."""
 HISTORY = "history.jsonl"
+"""The first file that a demo writes. A folder with this file belongs to an earlier demo."""
 _OF_DEMO = FileKind("the history of a demo", rb'\{[^\n]*"f": ?"rules", ?"value": ?"%s"' % RULES.encode())
 """`tautolog record` writes a file of the same name, perhaps beside a folder `data` that a demo must not remove."""
-"""The first file that a demo writes. A folder with this file belongs to an earlier demo."""
 
 Progress = Callable[[str, float], None]
 """Called with one line of text and the part of the run that is done, from 0 to 1."""

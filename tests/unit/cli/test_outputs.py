@@ -24,6 +24,7 @@ FILES = {
     "node.properties": "num.partitions=2\n",
     "routes.toml": 'group = "g"\n',
     "steps.json": '{"version": 1, "seed": 1}\n',
+    "pom.xml": '<?xml version="1.0"?>\n<project/>\n',
     "known.txt": "# mine\n",
 }
 
@@ -55,6 +56,8 @@ def _files(tmp_path, monkeypatch):
         "test --load orders.jsonl --results done.txt --junit-xml orders.jsonl -- true",
         "test --results done.txt --junit-xml done.txt -- true",
         "test --junit-xml tautolog.toml",
+        "test --junit-xml pom.xml",
+        "check history.jsonl --html pom.xml",
         "test --no-such-option --junit-xml tautolog.toml",
         "test-broker --replay steps.json --markdown steps.json",
         "test-broker --known known.txt --junit-xml known.txt",

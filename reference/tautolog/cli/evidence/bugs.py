@@ -13,7 +13,7 @@ from tautolog.cli.errors import DONE, Usage
 from tautolog.cli.evidence.models import events, write
 from tautolog.cli.printing import show, show_json
 from tautolog.cli.windows import require_posix
-from tautolog_files.outputs import MARKUP
+from tautolog_files.outputs import HTML
 
 if TYPE_CHECKING:
     from tautolog.sim.plan import Plan
@@ -24,9 +24,7 @@ if TYPE_CHECKING:
 
 @click.command(context_settings={"help_option_names": ["-h", "--help"]})
 @click.argument("fix", required=False, metavar="[FIX]")
-@click.option(
-    "--html", "page", metavar="OUT", type=option_types.Output(MARKUP), help="Write the trace as an HTML page."
-)
+@click.option("--html", "page", metavar="OUT", type=option_types.Output(HTML), help="Write the trace as an HTML page.")
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON document.")
 def bugs(fix: str | None, *, page: Path | None, as_json: bool) -> int:
     """List the historical bugs. With FIX, describe the bug that this fix prevents, and find its shortest trace."""

@@ -29,7 +29,7 @@ from tautolog.cli.evidence.models import (
 )
 from tautolog.cli.printing import count, show, show_json
 from tautolog.cli.saved_files import TRACE
-from tautolog_files.outputs import MARKUP
+from tautolog_files.outputs import HTML
 
 if TYPE_CHECKING:
     from tautolog_modelcheck.explore.search import Exploration
@@ -56,9 +56,7 @@ STEPS = 100
 )
 @click.option("--walk", metavar="SEED", type=int, help="Print a random trace instead of searching.")
 @click.option("--steps", type=click.IntRange(1), metavar="N", help="Length of the random trace. Default: 100.")
-@click.option(
-    "--html", "page", metavar="OUT", type=option_types.Output(MARKUP), help="Write the result as an HTML page."
-)
+@click.option("--html", "page", metavar="OUT", type=option_types.Output(HTML), help="Write the result as an HTML page.")
 @click.option("--trace", "out", metavar="OUT", type=option_types.Output(TRACE), help="Write the trace for `conform`.")
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON document.")
 @strict_option

@@ -15,7 +15,7 @@ import click
 
 from tautolog.cli import option_types, printing, saved_files
 from tautolog.cli.errors import Usage
-from tautolog_files.outputs import MARKUP
+from tautolog_files.outputs import HTML
 
 if TYPE_CHECKING:
     from tautolog.campaign.run import Result
@@ -38,7 +38,7 @@ if TYPE_CHECKING:
 @click.option(
     "--out", metavar="FILE", type=option_types.Output(saved_files.PLAN), help="Save the plan of the run that fails."
 )
-@click.option("--html", "page", metavar="FILE", type=option_types.Output(MARKUP), help="Draw the run as an HTML page.")
+@click.option("--html", "page", metavar="FILE", type=option_types.Output(HTML), help="Draw the run as an HTML page.")
 @click.option(
     "--trace",
     metavar="DIR",

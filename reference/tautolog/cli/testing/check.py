@@ -13,7 +13,7 @@ import click
 from tautolog.cli import option_types, printing, saved_files
 from tautolog.cli.errors import Usage, abandon_output
 from tautolog.history.file import HISTORY
-from tautolog_files.outputs import MARKUP
+from tautolog_files.outputs import HTML
 
 if TYPE_CHECKING:
     from concurrent.futures import ProcessPoolExecutor
@@ -54,7 +54,7 @@ VERBOSE = click.option("--verbose", is_flag=True, help="Also print the details o
     "--html",
     "page",
     metavar="OUT",
-    type=option_types.Output(MARKUP),
+    type=option_types.Output(HTML),
     help="Write an HTML timeline of a single history to OUT.",
 )
 @click.option(

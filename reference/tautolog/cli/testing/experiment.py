@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import signal
 from collections.abc import Sequence
 from html import escape
 from pathlib import Path
@@ -14,9 +13,10 @@ from click.core import ParameterSource
 
 from tautolog.cli import option_types, printing
 from tautolog.cli.errors import BUG, Usage
+from tautolog.cli.interrupts import sigterm_as_ctrl_c
 from tautolog.client import library as client_library
 from tautolog.common.extras import how_to_install
-from tautolog_files.outputs import MARKUP
+from tautolog_files.outputs import HTML
 
 if TYPE_CHECKING:
     from tautolog.experiments.experiment import Experiment, Row, Settings
@@ -41,7 +41,7 @@ BODY = """<h1>{title}</h1>
 @click.option(
     "--tcp", is_flag=True, help="Use real processes on this machine, not the simulator. Takes up to two minutes."
 )
-@click.option("--html", type=option_types.Output(MARKUP), metavar="OUT", help="Write a page with a chart to this file.")
+@click.option("--html", type=option_types.Output(HTML), metavar="OUT", help="Write a page with a chart to this file.")
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON document.")
 def experiment(*, name: str, chosen: tuple[str, ...], seed: int, tcp: bool, html: Path | None, as_json: bool) -> int:
     """Answer a question about message queues with measurements.
@@ -77,13 +77,8 @@ def experiment(*, name: str, chosen: tuple[str, ...], seed: int, tcp: bool, html
         raise Usage(f"--set {error}") from None
     if html is not None and not html.parent.is_dir():
         raise Usage(f"--html {html}: there is no folder {html.parent}")
-    before = signal.signal(
-        signal.SIGTERM, signal.default_int_handler
-    )  # like Ctrl-C: servers that it started end with it
-    try:
+    with sigterm_as_ctrl_c():  # the servers that it has started end with it
         rows = _measure(found, seed, combinations)
-    finally:
-        signal.signal(signal.SIGTERM, before)
     if html is not None:
         how = [f"--seed {seed}"] * simulated + ["--tcp"] * tcp
         command = " ".join(["tautolog experiment", name, *how, *(f"--set '{one}'" for one in chosen)])

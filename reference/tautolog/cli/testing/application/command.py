@@ -27,7 +27,7 @@ from tautolog.cli.testing.application.schemas import PLACEHOLDER, with_schema_re
 from tautolog.local.programs.names import ALL_MOMENTS, ERRORS_S, NAMES, OUTAGE_S
 from tautolog.testing.application.passwords import VARIABLE, Passwords
 from tautolog_files import expand
-from tautolog_files.outputs import MARKUP
+from tautolog_files.outputs import JUNIT
 
 if TYPE_CHECKING:
     from tautolog.testing.application.places import Results
@@ -80,7 +80,7 @@ class WithReport(option_file.WithOptionFile):
             typed = re.findall(r"\0--junit-xml[=\0]([^\0]+)", "\0" + "\0".join(words))
             path = typed[-1] if typed else option_file.value_in_file(ctx, "junit-xml")
             if isinstance(path, str) and "--init" not in words:
-                option_types.require_replaceable("--junit-xml", expand(path), MARKUP)
+                option_types.require_replaceable("--junit-xml", expand(path), JUNIT)
                 write_without_verdict(expand(path), "the test has not started, because its options are wrong")
             raise
 
@@ -323,7 +323,7 @@ def _reported(test: Callable[..., int]) -> Callable[..., int]:
 )
 @click.option("--verbose", is_flag=True, help="Also print where the time went, on standard error.")
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON document.")
-@click.option("--junit-xml", type=option_types.Output(MARKUP, dir_okay=False), help="Write a JUnit XML report for CI.")
+@click.option("--junit-xml", type=option_types.Output(JUNIT, dir_okay=False), help="Write a JUnit XML report for CI.")
 @_reported
 @with_schema_registry
 def test(**options: Any) -> int:

@@ -19,7 +19,7 @@ from tautolog.cli import option_types, printing
 from tautolog.cli.errors import DONE, Usage
 from tautolog.cli.evidence.runs import FALLBACK
 from tautolog.cli.evidence.simulate import dask_address
-from tautolog_files.outputs import ANY_FILE, MARKUP
+from tautolog_files.outputs import ANY_FILE, JUNIT
 
 if TYPE_CHECKING:
     from tautolog.testing.conformance.fixed.definition import FixedTest
@@ -94,7 +94,7 @@ _FILE: Final = option_types.Path(dir_okay=False, path_type=Path)
 @click.option(
     "--junit-xml",
     metavar="FILE",
-    type=option_types.Output(MARKUP, dir_okay=False),
+    type=option_types.Output(JUNIT, dir_okay=False),
     help="Write a JUnit XML report for CI.",
 )
 @click.option(
