@@ -20,7 +20,7 @@ PUBLIC = {
     "tautolog.embedded": "Brokers on [your own clock, network and disks](../how-to/run-property-tests-in-ci.md#bring-your-own-network-clock-and-disk).",
     "tautolog_checkers": "Checks a [history](histories.md), as [`tautolog check`](../how-to/check-your-kafka.md#check-a-history) does.",
     "tautolog.campaign": "Runs the simulator, as [`tautolog simulate`](../how-to/run-property-tests-in-ci.md#run-a-campaign) does.",
-    "tautolog_spec": "The [formal models](models.md), [their language](model-language.md) and the bug catalogue.",
+    "tautolog_spec": "The formal models, [their language](models.md#the-language) and the bug catalogue.",
     "tautolog_modelcheck": "Proves and explores a [model](models.md), and tests code against it.",
 }
 """Package -> what it is for. It offers the names in its `__all__`, and those in `MORE`."""

@@ -91,7 +91,7 @@ def test_guides_import_only_described_names():
     imports = re.findall(r"^ *from (tautolog\S*) import (.+)", guides, re.MULTILINE)
     used = {f"{module}.{name}" for module, names in imports for name in names.split(", ")}
     assert used
-    language = (pages.DOCS / "reference/model-language.md").read_text(encoding="utf-8")
+    language = (pages.DOCS / "reference/models.md").read_text(encoding="utf-8")
     used -= {f"tautolog_spec.language.{name}" for name in re.findall(r"`@?(\w+)", language)}
     assert [name for name in used if f"### `{name}`" not in page] == []
 

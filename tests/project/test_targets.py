@@ -78,7 +78,6 @@ def test_only_tests_with_apache_kafka_have_its_marker():
 def test_each_guide_runs():
     guides = {ROOT / "README.md", *ROOT.glob("docs/tutorial/*.md"), *ROOT.glob("docs/how-to/*.md")}
     references = {ROOT / "docs/reference/models.md", ROOT / "docs/reference/traces.md"}
-    references.add(ROOT / "docs/explanation/models/README.md")
     assert cases("interop.docs.test_pages", "test_page_works_from_top_to_bottom") == guides | references
 
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import inspect
 from collections.abc import Sequence
 
 from tautolog_modelcheck.analysis import Analysis, fingerprint
@@ -13,7 +12,6 @@ from tautolog_spec.language.models import Action, Invariant, Lemma, Model
 from tautolog_spec.language.words import formula_text, update_text
 from tautolog_spec.models import load
 from tautolog_spec.models.reasons import BY_CONSTRUCTION
-from tautolog_spec.models.replication import actions as replication_actions
 from tautolog_spec.models.requests import REQUESTS
 from tools.markdown import table
 from tools.models.stored import stored_analyses
@@ -22,74 +20,25 @@ FEW_STATES = 25_000
 """Each test run explores the instances with fewer states. `make nightly` explores all."""
 OVERVIEW = """# Proved, explored, simulated
 
-*Generated from the models in `spec/tautolog_spec/models/`. `make docs` adds a page for each model, with the statement and source of each
-guarantee. It also adds a comparison of worker designs, and the mutation test results.*
+*Generated from `spec/tautolog_spec/models/`. `make docs` adds a page for each model, with its actions, relations and
+guarantees, a comparison of worker designs, and the results of the mutation tests.*
 
-- **Proved**: the guarantee holds for any number of replicas, epochs and offsets. The proof is by induction. z3 checks every obligation.
-  `tautolog prove --smtlib DIR` writes the obligations as SMT-LIB files for other solvers.
-- **Explored**: the guarantee holds in every reachable state of the finite instances on the model's page. Larger instances are not checked.
-- **Simulated**: the models do not cover the property. The simulator and the tests check many runs, but prove nothing. This category includes
-  whether the broker behaves like the model, and everything that the models leave out: bytes on disk, timers, network frames and
-  clients.
+- **Proved**: the guarantee holds for any number of replicas, epochs and offsets. `tautolog prove` checks it by
+  induction, with z3.
+- **Explored**: the guarantee holds in every reachable state of the finite instances on the model's page.
+- **Simulated**: the models leave out bytes on disk, timers, network frames and clients. The simulator and the tests
+  check many runs with these, but prove nothing.
 
-Proofs and explorations are about the model, not about the running broker."""
-
-EXAMPLE = """## An action, an invariant and their proof
-
-A model is Python code. Its state is a set of relations, and each *action* has a guard and updates. In `replication`,
-this action elects a leader. `isr(chosen)` says that the replica is in sync:
-
-<!-- not run: it is a part of the model -->
-```python
-{action}```
-
-An *invariant* must hold in every reachable state. `{name}` is one of them: {meaning}
-
-<!-- not run: it is a part of the model -->
-```text
-{formula}
-```
-
-`prove` checks that the invariants hold in the initial state, and that each action keeps each of them. It needs the
-`prove` extra:
-
-```sh
-tautolog prove replication
-```
-
-<!-- not run: only a terminal gets this table -->
-```text
-model        obligations  proved  time  slowest
-replication  {obligations:11}  {obligations:6}  …     …
-```
-
-## A trace ties the model to a system
-
-A [trace](../../reference/traces.md) lists the steps of one run as actions of a model. The simulator
-[checks the broker's traces](../../reference/traces.md#checked-runs), and `conform` checks those of any system. In this
-`election.jsonl`, the controller keeps only replica 0 in the ISR, and then elects replica 1:
-
-<!-- file: election.jsonl -->
-```json
-{{"model": "replication", "bounds": {{"Replica": 2, "Epoch": 2, "Offset": 1}}}}
-{{"action": "elect_leader", "values": {{"epoch": 0, "chosen": 0}}, "chosen": {{"kept": [[0]]}}}}
-{{"action": "elect_leader", "values": {{"epoch": 1, "chosen": 1}}, "chosen": {{"kept": [[1]]}}}}
-```
-
-```sh
-tautolog conform election.jsonl    # exit code 1
-```
-
-```text
-election.jsonl: line 3 is impossible in replication: elect_leader(…) is not enabled: isr(chosen) does not hold
-…
-```"""
+Proofs and explorations are about the model, not about the running broker.
+[Traces](../../reference/traces.md#checked-runs) tie the two together, as
+[the tutorial](../../tutorial/prove-and-break-a-rule.md) shows for one rule."""
 
 ASSUMPTIONS = """## The models
 
-The proofs of replication assume that no log is compacted, and that replicas can compare their logs from the first offset on.
-In `replication-healing` and `remote-storage`, an offset expires for ever, so they say nothing about a new record that gets a
-deleted offset after an unclean election. `replication-cleanup` has start offsets, gaps and such records. It is explored, not proved."""
+The proofs of replication assume that no log is compacted, and that replicas can compare their logs from the first
+offset on. In `replication-healing` and `remote-storage`, an offset expires for ever, so they say nothing about a new
+record that gets a deleted offset after an unclean election. `replication-cleanup` has start offsets, gaps and such
+records, but it is only explored."""
 
 LEMMAS = (
     "A lemma holds before each step of one action. The prover derives it from the guard, the invariants and the earlier lemmas, "
@@ -284,33 +233,18 @@ def overview(models: list[Model]) -> str:
         rows.append((f"`{model.name}`", model.title, ", ".join(proved), ", ".join(explored)))
     every = sum(_obligations(model) for model in models if model.proved)
     closing = (
-        f"The tests check all {every:,} obligations. The result `unknown` counts as a failure. "
-        "Mutation tests remove each part of a model, and show which check needs it. "
-        "A guarantee that is *true by construction* holds even if no action has a guard, so its proof says little. "
+        f"The tests check all {every:,} obligations, and count the result `unknown` as a failure.\n"
+        "A guarantee that is *true by construction* holds even if no action has a guard, so its proof says little.\n"
         "For each other guarantee, a test finds a violation without the guards, and if necessary without the fixes."
     )
     listed = table(("model", "subject", "proved", "only explored"), rows)
-    return f"{OVERVIEW}\n\n{_example()}\n\n{ASSUMPTIONS}\n\n{listed}\n\n{closing}\n"
+    return f"{OVERVIEW}\n\n{ASSUMPTIONS}\n\n{listed}\n\n{closing}\n"
 
 
 def _labelled(guarantee: Invariant) -> str:
     if BY_CONSTRUCTION in guarantee.meaning:
         return f"{guarantee.name} ({BY_CONSTRUCTION.lower()})"
     return guarantee.name
-
-
-def _example() -> str:
-    model = load("replication")
-    (invariant,) = (invariant for invariant in model.invariants if invariant.name == "leader_is_complete")
-    source = inspect.getsource(replication_actions)
-    start = source.index("@action(Epoch, Replica)\ndef elect_leader(")
-    return EXAMPLE.format(
-        action=source[start : source.index("\n\n\n", start) + 1],
-        name=invariant.name,
-        meaning=invariant.meaning[0].lower() + invariant.meaning[1:],
-        formula=formula_text(invariant.formula),
-        obligations=_obligations(model),
-    )
 
 
 def _obligations(model: Model) -> int:

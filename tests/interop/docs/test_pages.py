@@ -17,7 +17,6 @@ from support.servers import redis_server
 ROOT = Path(__file__).parents[3]
 PAGES = [ROOT / "README.md", *sorted(ROOT.glob("docs/tutorial/*.md")), *sorted(ROOT.glob("docs/how-to/*.md"))]
 PAGES += [ROOT / "docs/reference/models.md", ROOT / "docs/reference/traces.md"]
-PAGES += [ROOT / "docs/explanation/models/README.md"]
 ALONE = (
     *("unshare", "--map-root-user", "--net", "--pid", "--mount-proc", "--kill-child"),
     *("sh", "-c", 'ip link set lo up && "$@"; exit $?', "sh"),
@@ -54,7 +53,7 @@ def follow(page, folder, *, other_ports=False, variables=()):
 
 
 @pytest.mark.timeout(900)
-@pytest.mark.parametrize("page", PAGES, ids=lambda page: "proved" if page.parent.name == "models" else page.stem)
+@pytest.mark.parametrize("page", PAGES, ids=lambda page: page.stem)
 def test_page_works_from_top_to_bottom(page, tmp_path, request):
     steps = reader.steps(page.read_text(encoding="utf-8"))
     assert any(step.language == "sh" and "not run" not in step.marks for step in steps), "the page runs nothing"

@@ -278,7 +278,7 @@ def test_each_file_imports_its_own_neighbours():
 
 
 def test_reference_has_each_name_of_the_language():
-    page = (Path(__file__).parents[3] / "docs/reference/model-language.md").read_text(encoding="utf-8")
+    page = (Path(__file__).parents[3] / "docs/reference/models.md").read_text(encoding="utf-8")
     documented = set(re.findall(r"`@?(\w+)", page))
     names = set(re.findall(r"(?m)^from .* as (\w+)$", inspect.getsource(language)))
     assert len(names) > 30

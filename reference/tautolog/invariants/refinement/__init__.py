@@ -44,4 +44,24 @@ What each trace follows, and what it does not show:
 Neither the brokers nor their clients write a trace: the simulator looks at their state after each step, and derives the events. For the last
 two models, it reads from the files whether a replica has the record, has synced it, and has noted it in its manifest. No trace shows the
 state of the clients, or a change that a broker loses in a crash before it has told anybody.
+
+Some steps are derived from their effects, and not observed. A guard that reads only such steps cannot reject a trace.
+In `quorum`:
+
+* A voter without a leader grants pre-votes, and votes and fetches are read from the voter instead of its messages. So
+  the trace shows that a majority could have voted or acknowledged, and not that its messages have arrived.
+* A follower acknowledges before it leaves its epoch or truncates, even without a sync, and a leader reports its own
+  sync. `advance_high_watermark` rests on that.
+* A vote or a candidacy that outlasts a power cut has only the records that remain. `grant_vote` compares these logs.
+
+In `replication-elr`, a replica that leaves the ISR without a request is fenced, and the broker epoch of a request is
+the current one. The guards of `fence_leader` and `fence_isr_member` rest on that. In `transactions`:
+
+* A client begins and sends when the coordinator adds a partition, which also counts as the leader's verification. That
+  decides the guards of `begin_transaction` and `send_batch`, `sent` in `add_partition`, and the verification in
+  `append`.
+* A client has asked for an abort if it uses the epoch that a timeout has begun (`end_txn_abort` in `prepare_abort`).
+* A partition that no longer knows a producer has let it expire (`expire_producer_state`).
+* The markers are confirmed when the coordinator completes (`complete_transaction`). A separate check demands that the
+  logs have them.
 """
