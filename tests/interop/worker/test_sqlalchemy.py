@@ -564,6 +564,40 @@ def test_close_discards_the_record_only_with_a_write(taken, opened, headers, sta
     assert (client.errors, values(client)) == ([], sent)
 
 
+@pytest.mark.parametrize("earlier", ["id", "session", "connection", "rollback"])
+def test_close_tells_locks_and_sequences_from_writes_also_after_an_earlier_write(taken, earlier):
+    worker, engine = Worker("shop", guarantee="inbox"), helper.create_engine()
+    write = "UPDATE entries SET data = '1'"
+
+    @worker.on("orders", retries=0)
+    def handler(order):
+        with Session(engine) as session:
+            if earlier == "connection":
+                order.transaction.execute(write)
+                order.transaction.commit()
+            elif earlier != "id":
+                session.execute(text(write))
+                session.commit()
+            if earlier == "rollback":
+                session.execute(text(write))
+                session.rollback()
+            session.execute(text(order.value.decode()))
+            worker.send("out", order.value)
+
+    reads = ["SELECT * FROM entries FOR UPDATE", "SELECT nextval('numbers')", "SELECT pg_current_xact_id()"]
+    writes = [
+        write,
+        "DELETE FROM entries",
+        "INSERT INTO entries VALUES ('new')",
+        "TRUNCATE entries",
+        "DROP TABLE entries",
+    ]
+    with TestClient(worker, store=taken.url) as client:
+        for statement in reads + writes:
+            client.send("orders", statement, headers={"tautolog.id": statement} if earlier == "id" else {})
+    assert (client.errors, values(client)) == ([], reads)
+
+
 BESIDE = """
 import contextlib, sys, types
 from tautolog.worker import TestClient, Worker

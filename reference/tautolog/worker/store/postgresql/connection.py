@@ -43,14 +43,23 @@ WAS_RESET = (
 )
 UNMARKED = "set_config('tautolog.sent', '0', true)"
 """A transaction begins with this, so only a reset makes the setting empty."""
-HAS_CHANGES = """
+_WRITES = """
+SELECT count(*) || ' ' || sum(
+    pg_stat_get_xact_tuples_inserted(relation) + pg_stat_get_xact_tuples_updated(relation)
+    + pg_stat_get_xact_tuples_deleted(relation)
+) FROM pg_locks WHERE pid = pg_backend_pid() AND locktype = 'relation'
+    AND mode IN ('RowExclusiveLock', 'AccessExclusiveLock')
+    AND NOT EXISTS (SELECT FROM pg_class WHERE oid = relation AND relkind = 'S')"""
+"""The numbers of write locks and of written rows, or NULL without such a lock. Only a change of them means anything,
+because they include what the worker has written, and what the handler has committed."""
+NOTE_WRITES = f"""
+SELECT set_config('tautolog.writes', ({_WRITES}), true) WHERE pg_current_xact_id_if_assigned() IS NOT NULL"""  # constants
+HAS_CHANGES = f"""
 SELECT CASE WHEN pg_current_xact_id_if_assigned() IS NOT NULL THEN (
-    SELECT count(*) FILTER (WHERE locktype = 'transactionid') > {savepoints:d} AND bool_or(
-        mode IN ('RowExclusiveLock', 'AccessExclusiveLock') AND (SELECT relkind <> 'S' FROM pg_class WHERE oid = relation)
-    ) FROM pg_locks WHERE pid = pg_backend_pid()
-) END"""
-"""Whether a close discards changes: the work since the last `commit` has a transaction id of its own, and a table is
-locked for a write. The id alone proves nothing, because each 33rd `nextval` gets one."""
+    SELECT count(*) > {{savepoints:d}} FROM pg_locks WHERE pid = pg_backend_pid() AND locktype = 'transactionid'
+) AND ({_WRITES}) <> coalesce(current_setting('tautolog.writes', true), '') END"""  # noqa: S608  # constants
+"""Whether a close discards changes: the work since `NOTE_WRITES` has a transaction id of its own, and has written.
+The id alone proves nothing, because `SELECT … FOR UPDATE` gets one, and so does each 33rd `nextval`."""
 SESSION_TIMED_OUT = ("25P03", "25P04")
 """The SQLSTATEs of `idle_in_transaction_session_timeout` and `transaction_timeout`."""
 MARK_SECONDS = 60.0
@@ -129,6 +138,7 @@ class Attempt(Revocable):
         self._used = False
         self._changed = has_written
         self._has_savepoint = False
+        self._writes_are_noted = True  # a new transaction has none
         self._settled = 0  # the number of entries at the last `commit` or `rollback`
         self._listeners: tuple[Any, Any] = (None, None)
 
@@ -384,9 +394,10 @@ class Attempt(Revocable):
         if not self.open:
             raise StoreError(REVOKED)
         if not self._changed and not journal.unmarked:
-            return []
+            return [] if self._writes_are_noted else self._noting_writes
         if end is None:
-            return [*(["RELEASE tautolog"] if self._has_savepoint else []), "SAVEPOINT tautolog"]
+            statements = ["RELEASE tautolog"] if self._has_savepoint else []
+            return self._joined([*statements, "SAVEPOINT tautolog", *self._noting_writes])
         if self.failed_at is not None:
             journal.undo(self._settled, self.failed_at)
         elif end.explicit or end.error:
@@ -399,11 +410,18 @@ class Attempt(Revocable):
         if number := len(journal.entries):
             journal.marked = number
             statements.append(f"SET LOCAL tautolog.sent = {number:d}")
-        if self.link.pgconn.pipeline_status:
-            return statements
-        if self._may_discard(end):
+        if self._may_discard(end) and not self.link.pgconn.pipeline_status:
             statements.insert(0, HAS_CHANGES.format(savepoints=self._has_savepoint))
-        return [";".join(statements)]  # so that no mark for the record of another thread comes between them
+        return self._joined([*statements, *self._noting_writes])
+
+    def _joined(self, statements: list[str]) -> list[str]:
+        """One text, so that no mark for the record of another thread comes between them. A pipeline takes none."""
+        return statements if self.link.pgconn.pipeline_status else [";".join(statements)]
+
+    @property
+    def _noting_writes(self) -> list[str]:
+        """Only a borrowed connection can be closed, so no other one pays for this query."""
+        return [] if self.borrower is None else [NOTE_WRITES]
 
     def _may_discard(self, end: End) -> bool:
         """Whether this is a close that the handler may take for a commit."""
@@ -414,7 +432,9 @@ class Attempt(Revocable):
         """Record that the handler's `commit` or `rollback` has succeeded. `first` is the first result of the last text."""
         if first is not None and first.ntuples and first.get_value(0, 0) == b"t":
             self.undo_discarded(self._settled)
-        self._has_savepoint |= "SAVEPOINT tautolog" in statements
+        if statements:
+            self._has_savepoint |= any("SAVEPOINT tautolog" in text for text in statements)
+            self._writes_are_noted = self.borrower is not None
         self._changed = False
         self._settled = len(self.journal.entries)
 
