@@ -81,6 +81,7 @@ async def run(
         handle_sigterm()  # not earlier, because nothing interrupts the wait for the store
         absent = f"Kafka at {options.bootstrap} is not available"
         delayed = await connect(lambda: prepare_topics(options), absent, stopping) or []
+        options = _with_due_topics(options, delayed)
         await resources.enter_async_context(relaying(options, store, stopping))
         if not options.subscriptions:
             await only_relay(options, store, stopping, ready, health)
@@ -240,6 +241,8 @@ async def prepare_topics(options: Options) -> list[delay_topics.Names]:
         for name, one in subscriptions.items()
         if one.delayed
     ]
+    undelayed = [name for name, one in subscriptions.items() if not one.delayed]
+    left_over = await delay_topics.left_over(options.group, undelayed, new_cluster)
     names = dict.fromkeys([*subscriptions, *written, *(name for one in delayed for name in one)])
     wanted, dead_letter_sources = [], {}
     with contextlib.closing(new_cluster(names)) as cluster:
@@ -278,7 +281,21 @@ async def prepare_topics(options: Options) -> list[delay_topics.Names]:
     for name in subscriptions:
         if name in cluster.missing and name not in written:
             log.warning("topic %s does not exist: the worker waits for it; create it, or correct its name", name)
-    return delayed
+    return delayed + left_over
+
+
+def _with_due_topics(options: Options, delayed: list[delay_topics.Names]) -> Options:
+    """Mark the subscriptions that get messages from a due topic."""
+    subscriptions = dict(options.subscriptions)
+    for source, wait, due in delayed:
+        subscriptions[source] = attrs.evolve(subscriptions[source], has_due_topic=True)
+        if subscriptions[source].delayed:
+            continue
+        advice = f"delete {wait} and {due} when no message waits"
+        if settings.of(options, "")["isolation_level"] != "read_committed":
+            raise UsageError(f"earlier delayed messages of {source} need isolation_level='read_committed': {advice}")
+        log.info("%s no longer has delayed=True, but its waiting messages are still delivered: %s", source, advice)
+    return attrs.evolve(options, subscriptions=subscriptions)
 
 
 async def connect(

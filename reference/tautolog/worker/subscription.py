@@ -43,6 +43,7 @@ class Subscription:
     `outer` and `inner` are the steps around each attempt, which `chain.py` adds, like the `breaker` for `wait_on`.
     It also adds `concurrency_limit` and `rate_limit`, which have the state of one run.
     `local_types` is for `hints.py`.
+    `has_due_topic` is set when the worker starts. It can outlast `delayed=True` (`delay/delays.py`).
     `targets` are the topics of its routes, which the worker creates.
     """
 
@@ -60,6 +61,7 @@ class Subscription:
     rate: float | None = None
     local_types: Mapping[str, Any] = attrs.Factory(dict)
     delayed: bool | None = None
+    has_due_topic: bool = False
     expires_after: float | None = None
     targets: tuple[str, ...] = ()
     outer: tuple[Step, ...] = ()

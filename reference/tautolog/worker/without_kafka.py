@@ -253,7 +253,7 @@ class WithoutKafka:
     def _due_later(self, partition: Assigned, message: Message) -> int | None:
         now = self.now_ms()
         with contextlib.suppress(ValueError):  # the processor makes a dead letter of it
-            if partition.subscription.delayed and (due := times.due_ms(message, now) or 0) > now:
+            if (due := times.due_for(partition.subscription, message, now) or 0) > now:
                 return due
         return None
 

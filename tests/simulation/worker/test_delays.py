@@ -256,6 +256,37 @@ async def test_deleted_topic_is_reported_and_created_again(world, topic):
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize(("delayed", "guarantee"), [(None, "inbox"), (False, "transactional")])
+@simulated(seeds=1, faults=())
+async def test_waiting_messages_are_delivered_after_delayed_is_removed(world, delayed, guarantee):
+    texts = warnings()
+    shop = await started(world, guarantee)
+    await shop.send([20])
+    assert await shop.until(shop.waiting, 1) == 1
+    shop.hosts[0].stop()
+    await asyncio.sleep(1)
+    shop.subscription["delayed"] = delayed
+    offsets = []
+    shop.after = lambda order: offsets.append(order.offset)
+    shop.start()
+    assert await world.until(lambda: shop.runs, 30)
+    assert (shop.numbers, offsets) == ([0], [1])
+    assert 0 <= shop.runs[0].late < LATEST
+
+    await shop.send([DAY], 1)  # no further message begins to wait
+    await asyncio.sleep(3)
+    assert (await shop.waiting(), shop.numbers) == (0, [0] if delayed is None else [0, 1])
+
+    async with Admin(shop.cluster.bootstrap) as admin:
+        await admin.delete_topics([WAIT, DUE])
+    assert await world.until(lambda: any("stops reading" in text for text in texts), 30), texts
+    await shop.send([None], 2)
+    assert await world.until(lambda: 2 in shop.numbers, 30)
+    async with AIOKafkaConsumer(bootstrap_servers=shop.cluster.bootstrap) as consumer:
+        assert not {WAIT, DUE} & await consumer.topics()
+
+
+@pytest.mark.slow
 @simulated(seeds=1, faults=())
 async def test_failed_write_to_the_wait_topic_is_repeated(world):
     records, failures = intake.Intake._records, [TimeoutError()]

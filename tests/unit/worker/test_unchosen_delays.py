@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from tautolog.worker import SendError, TestClient, Worker
+from tautolog.worker.handling import times
 from tautolog.worker.handling.steps import NotNow
 from tautolog.worker.handling.times import Times
 from tautolog.worker.message import Message
@@ -51,6 +52,16 @@ def test_handler_of_dead_letters_gets_an_early_one_at_once():
     with TestClient(worker) as client:
         client.send("orders.dead", 1, headers={"__dlq.errors.topic": "orders"}, delay=3600)
     assert len(letters) == 1
+
+
+def test_slightly_early_message_waits_in_a_test_client(monkeypatch):
+    monkeypatch.setattr(times, "now_ms", lambda: NOW)
+    worker, cancelled = shop()
+    with TestClient(worker) as client:
+        client.send("cancellations", 1, delay=0.5)
+        assert (len(client.waiting), cancelled) == (1, [])
+        client.advance(0.5)
+    assert len(cancelled) == 1
 
 
 def test_copied_header_from_a_clock_that_is_slightly_ahead_only_waits():

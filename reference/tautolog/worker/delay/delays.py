@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Callable, Collection, Coroutine, Mapping, Sequence
+from collections.abc import Callable, Collection, Coroutine, Mapping
 from functools import partial
 from typing import Any
 
@@ -38,7 +38,11 @@ MISSING_LOOKS = 5
 
 
 class Delays:
-    """The wait topics of one membership. `leave` ends it. A worker without `delayed=True` sends no request for this.
+    """The wait topics of one membership. `leave` ends it. A worker without such topics sends no request for this.
+
+    If a handler no longer has `delayed=True`, no further message begins to wait, but the earlier ones are delivered.
+    Empty topics are read, too, because workers with the old code may still fill them. When an operator deletes them,
+    they are removed from `delayed`, which the caller keeps for the next membership.
 
     Attributes:
         subscriptions: The subscription for each topic that the worker reads, with the due topics.
@@ -48,7 +52,7 @@ class Delays:
     def __init__(
         self,
         options: Options,
-        delayed: Sequence[topics.Names],
+        delayed: list[topics.Names],
         settings: Mapping[str, Any],
         admin: Admin,
         counters: Counters,
@@ -79,14 +83,27 @@ class Delays:
         """Create and check the topics. Return whether there are any. Raises `UsageError` or `KafkaError`."""
         new_producer = None if self._options.guarantee.in_kafka else self._new_producer
         for names in self._all:
+            is_delayed = self.subscriptions[names.source].delayed
+            if not is_delayed:
+                await self._cluster.refresh()
+                for name in sorted(self._cluster.missing):
+                    self._forget_if_left_over(name)
             most_bytes = await topics.prepare(names, self._cluster, self._admin)
             most_bytes = min(most_bytes, self._settings["max_request_size"] - OVERHEAD_BYTES)
             self._batch_bytes = min(self._batch_bytes, most_bytes // 2)
             self._ids |= {name: self._cluster.topics[name].uuid for name in (names.wait, names.due)}
-            self._intakes[names.source] = Intake(
-                self._options.group, names, most_bytes, self._cluster, new_producer, self._history
-            )
+            if is_delayed:
+                self._intakes[names.source] = Intake(
+                    self._options.group, names, most_bytes, self._cluster, new_producer, self._history
+                )
         return bool(self._all)
+
+    def _forget_if_left_over(self, deleted: str) -> None:
+        """Raise `CutOff` if the topic belongs to a handler without `delayed=True`. It is then not created again."""
+        for names in self._all:
+            if deleted in (names.wait, names.due) and not self.subscriptions[names.source].delayed:
+                self._all.remove(names)
+                raise CutOff(f"topic {deleted} was deleted, so the worker stops reading {names.wait} and {names.due}")
 
     def close(self) -> None:
         self._cluster.close()
@@ -185,6 +202,7 @@ class Delays:
             for name, uuid in self._ids.items():
                 topic = cluster.topics.get(name)
                 if topic.uuid != uuid if topic else missing >= MISSING_LOOKS:
+                    self._forget_if_left_over(name)
                     raise CutOff(f"topic {name} was deleted, and the delayed messages in it are lost")
 
 

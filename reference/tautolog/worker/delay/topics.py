@@ -10,7 +10,7 @@ import contextlib
 import hashlib
 import itertools
 import re
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from typing import NamedTuple
 
 from aiokafka import TopicPartition
@@ -70,17 +70,35 @@ async def names_in_use(group: str, topic: str, new_cluster: Callable[[Iterable[s
     This happens to the second of the groups `a.b` and `a_b`, because Kafka refuses names that differ only in `.` and `_`.
     """
     usual, hashed = names_of(group, topic), hashed_names(group, topic)
-    missing = (await _looked_up(usual, new_cluster)).missing
+    missing = (await _looked_up([usual], new_cluster)).missing
     if not missing or usual == hashed:
         return usual
-    existing = (await _looked_up(hashed, new_cluster)).topics
+    existing = (await _looked_up([hashed], new_cluster)).topics
     both = zip(usual[1:], hashed[1:], strict=True)
     return Names(topic, *(other if name in missing and other in existing else name for name, other in both))
 
 
-async def _looked_up(names: Names, new_cluster: Callable[[Iterable[str]], KnownCluster]) -> KnownCluster:
+async def left_over(
+    group: str, sources: Collection[str], new_cluster: Callable[[Iterable[str]], KnownCluster]
+) -> list[Names]:
+    """The wait topics and due topics that an earlier `delayed=True` has created for any of these topics."""
+    if not sources:
+        return []
+    choices = [(names_of(group, topic), hashed_names(group, topic)) for topic in sources]
+    existing = (await _looked_up([names for both in choices for names in both], new_cluster)).topics
+    left = []
+    for usual, hashed in choices:
+        wait = usual.wait if usual.wait in existing else hashed.wait
+        due = usual.due if usual.due in existing else hashed.due
+        if wait in existing and due in existing:
+            left.append(Names(usual.source, wait, due))
+    return left
+
+
+async def _looked_up(candidates: Iterable[Names], new_cluster: Callable[[Iterable[str]], KnownCluster]) -> KnownCluster:
     """Raise `KafkaError` if it stays open whether a topic exists. Later steps explain a missing permission and a wrong name."""
-    with contextlib.closing(new_cluster([names.wait, names.due])) as cluster:
+    topics = dict.fromkeys(topic for names in candidates for topic in (names.wait, names.due))
+    with contextlib.closing(new_cluster(topics)) as cluster:
         await cluster.refresh()
     for name, code in cluster.errors.items():
         if code not in {ErrorCode.TOPIC_AUTHORIZATION_FAILED, ErrorCode.INVALID_TOPIC_EXCEPTION}:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import uuid
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable
 
 from aiokafka.errors import InvalidGroupIdError, InvalidSessionTimeoutError, KafkaError
 
@@ -43,7 +43,7 @@ class Clients:
     def __init__(
         self,
         options: Options,
-        delayed: Sequence[Names],
+        delayed: list[Names],
         counters: Counters,
         history: Operations | None,
         identity: MemberIdentity,

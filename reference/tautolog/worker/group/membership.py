@@ -19,7 +19,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
-from collections.abc import Collection, Sequence
+from collections.abc import Collection
 from concurrent.futures import Executor
 
 from aiokafka import TopicPartition
@@ -65,7 +65,7 @@ class Membership:
     def __init__(
         self,
         options: Options,
-        delayed: Sequence[Names],
+        delayed: list[Names],
         store: Store,
         threads: Executor,
         counters: Counters,

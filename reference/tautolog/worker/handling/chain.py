@@ -79,7 +79,7 @@ async def _compose(
         await resources.enter_async_context(pool.running())
         outer.append(pool.reserve)
         subscription = attrs.evolve(subscription, handler=pool.handle)
-    first: list[Step] = [with_original_offsets] if subscription.delayed else []
+    first: list[Step] = [with_original_offsets] if subscription.has_due_topic else []
     if subscription.policy.wait_on:
         breaker = CircuitBreaker(subscription.topic, subscription.policy, probes)
         subscription = attrs.evolve(subscription, breaker=breaker)

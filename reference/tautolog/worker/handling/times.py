@@ -112,7 +112,7 @@ class Times:
             if not message.headers and subscription.expires_after is None:
                 continue
             try:
-                due = _due_for(subscription, message, now)
+                due = due_for(subscription, message, now)
                 _check_age(message, subscription.expires_after, due, now)
             except ValueError as error:
                 reasons[message] = str(error)
@@ -128,7 +128,7 @@ class Times:
         now, end = self._clock_ms(), math.inf
         try:
             for message in messages:
-                due = due_ms(message, now) if subscription.delayed else None
+                due = due_for(subscription, message, now)
                 if (expires := _expires_ms(message)) is not None:
                     end = min(end, expires)
                 if subscription.expires_after is not None and (since := _aging_since(message, due)) >= 0:
@@ -146,9 +146,9 @@ def no_choice_of_delay(topic: str) -> str:
     )
 
 
-def _due_for(subscription: Subscription, message: Message, now: int) -> int | None:
+def due_for(subscription: Subscription, message: Message, now: int) -> int | None:
     """The time before which this handler must not get the message, or None. Raises `ValueError` if it never may."""
-    if subscription.delayed:
+    if subscription.delayed or message.origin:
         return due_ms(message, now)
     if subscription.delayed is False:
         return None
