@@ -17,7 +17,6 @@ from tautolog.campaign.applications import SharedState
 from tautolog.campaign.blackouts import Blackouts
 from tautolog.campaign.digests import digest_of
 from tautolog.campaign.faults import Nemesis, draw_blackouts
-from tautolog.campaign.garbage import rare_collections
 from tautolog.campaign.participants import Participants
 from tautolog.campaign.profiles import Profile
 from tautolog.campaign.runs.result import Result
@@ -26,6 +25,7 @@ from tautolog.campaign.swarm.interruptions import Interruptions
 from tautolog.campaign.swarm.operators.topics import NO_BROKERS
 from tautolog.campaign.swarm.tolerance import Tolerance
 from tautolog.campaign.unchecked_offsets import UncheckedOffsets
+from tautolog.common.garbage import rare_collections
 from tautolog.core.broker import Broker
 from tautolog.core.configs.definitions import Resource
 from tautolog.core.runtime.ports import Instant

@@ -28,6 +28,7 @@ from tautolog.client.link import CHANGE_MS, connect
 from tautolog.client.reading.dead_letters import LetterSelection
 from tautolog.client.reading.fetching import Gaps
 from tautolog.client.redriving import NotRedrivable, Redrive, Sources
+from tautolog.common.garbage import rare_collections
 
 COLUMNS: Final = ("partition", "offset", "source", "group", "attempts", "key", "reason", "state")
 
@@ -164,7 +165,7 @@ def redrive(
     _choose_states(selected, "redrive", everything=everything)
     report = _Report(as_json=as_json, dry_run=dry_run, choice=superseded)
     letters = selected.read(cluster, topic)
-    with connect(cluster, CHANGE_MS) as link:
+    with rare_collections(), connect(cluster, CHANGE_MS) as link:
         checked = report.checked(letters, Sources(link, allowed, all_groups=to_all_groups))
         letter_rounds = rounds(link, checked, superseded, report.progress)
         if dry_run:

@@ -10,9 +10,9 @@ from typing import Any, Final, Literal, NamedTuple
 
 import attrs
 
-from tautolog.campaign.garbage import rare_collections
 from tautolog.campaign.swarm.operators.operator import ClusterUnderTest
 from tautolog.campaign.swarm.settings import small_limits
+from tautolog.common.garbage import rare_collections
 from tautolog.core.broker import Broker
 from tautolog.core.configs.broker import REPLICATION_FACTORS
 from tautolog.core.metadata.names import OFFSETS_TOPIC

@@ -1,4 +1,4 @@
-"""Keeps Python's garbage collector from slowing a simulated run down."""
+"""Keeps Python's garbage collector from slowing down work that holds many objects: a simulated run, or a redrive."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from contextlib import contextmanager
 
 @contextmanager
 def rare_collections() -> Iterator[None]:
-    """Let Python look for garbage less often. Almost all objects in reference cycles live until the end of the run."""
+    """Let Python look for garbage less often. Almost all objects in reference cycles live until the end of the work."""
     thresholds = gc.get_threshold()
     gc.set_threshold(200_000)
     try:
