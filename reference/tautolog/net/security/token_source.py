@@ -24,7 +24,7 @@ TOKEN_FUNCTION: Final = "sasl.oauthbearer.token.function"  # noqa: S105  # same
 EXTENSIONS: Final = "sasl.oauthbearer.extensions"
 """librdkafka's form of the SASL extensions. Java has `extension_NAME` in `sasl.jaas.config`."""
 URLENCODE: Final = "sasl.oauthbearer.header.urlencode"
-"""RFC 6749 asks to encode the client's id and secret, but many providers do not decode them. So it is off (KIP-1025)."""
+"""RFC 6749 asks to encode the id and the secret, but many providers do not decode them. So it is off (KIP-1025)."""
 
 
 class TokenSource(TokenFetcher):

@@ -29,7 +29,7 @@ def read_url(
     try:
         if url.startswith("file:"):
             return read_file(config, unquote(urlsplit(url).path))
-        request = Request(url, None if form is None else urlencode(form).encode())  # noqa: S310  # the scheme is checked
+        request = Request(url, None if form is None else urlencode(form).encode())  # noqa: S310  # checked above
         if login is not None:
             add_login(request, login)
         with opener(partial(tls.client_context, tls_options)).open(request, timeout=HTTP_SECONDS) as response:
