@@ -198,6 +198,7 @@ PARTS: dict[str, dict[str, Section]] = {
             ),
         ),
         "changed-result": Section("Violation: a sum is 100 without faults, and 107 after a crash."),
+        "broken-invariant": Section("Violation: after a crash, a query finds an order without its reservation."),
         "wrong-delay": Section("The worker's own clock measures the delay.", ("delay.never_early", "delay.never_lost")),
         "torn-outbox": Section(
             properties=(
@@ -276,6 +277,7 @@ HEADLINES = {
     "Duplicated": ("was processed twice",),
     "Reordered": ("was processed after", "has its result in another partition"),
     "Different": ("the results differ",),
+    "InvariantBroken": ("is broken at the end of",),
     "Circling": ("circles without a result",),
     "Blocked": ("is blocked at offset",),
     "NotRecovered": ("the service has not recovered", "the service hung after"),
