@@ -144,6 +144,36 @@ async def test_records_that_wait_for_kafka_have_bounded_memory_and_no_commit(wor
 
 
 @simulated(seeds=1, faults=())
+async def test_records_behind_a_slow_transaction_have_bounded_memory(world, monkeypatch):
+    billing = Billing(world, monkeypatch)
+    await billing.begin(200)
+    settings = {"store": "memory:", "guarantee": "transactional", "concurrency": 1, "in_flight_bytes": 500_000}
+    worker = Worker("billing", bootstrap=billing.cluster.bootstrap, **settings)
+    commit = AIOKafkaProducer.commit_transaction
+
+    async def commit_when_allowed(producer):
+        await billing.may_write.wait()
+        await commit(producer)
+
+    @worker.on("orders")
+    async def bill(order):
+        await asyncio.sleep(0.1)
+        await worker.send("invoices", order.value.ljust(20_000))
+        billing.handled.append(order.data)
+
+    monkeypatch.setattr(AIOKafkaProducer, "commit_transaction", commit_when_allowed)
+    billing.may_write.clear()
+    async with running(worker):
+        await world.until(lambda: billing.handled)
+        await asyncio.sleep(15)
+        assert 25 < len(billing.handled) < 50
+        assert "Kafka" in health_of(worker).status.waits["orders-0"]
+        billing.may_write.set()
+        assert await world.until(lambda: len(billing.handled) == 200, 20)
+    assert sorted(await billing.invoices()) == list(range(200))
+
+
+@simulated(seeds=1, faults=())
 async def test_stop_and_rebalance_wait_for_the_acknowledgements(world, monkeypatch):
     billing = Billing(world, monkeypatch)
     await billing.begin(900, partitions=2)

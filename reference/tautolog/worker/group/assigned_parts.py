@@ -154,7 +154,7 @@ class ActiveJobs(Generic[AnyJob]):
         suspended: No job starts, because a rebalance decides whose the partition is.
         abandoned: The worker has cancelled running jobs.
         transactions: The transactions that running handlers have.
-        slow_writes: The number of attempts whose records Kafka has not taken for long.
+        slow_writes: The number of attempts or transactions whose records Kafka has not taken for long.
         held_back: The jobs that wait for the end of these attempts, or of the rebalance.
         blocked: The jobs that wait for a dependency, also during their further attempts. The oldest comes first.
 

@@ -177,6 +177,18 @@ class Work:
         while True:
             await asyncio.sleep(SAVE_SECONDS)
             await self.owned.save()
+            if self.transactions:
+                self._hold_back_stalled(self.transactions)
+
+    def _hold_back_stalled(self, transactions: Transactions) -> None:
+        """Start no job behind a stalled transaction while records fill the memory. They may outweigh their messages."""
+        partitions = self.owned.open.values()
+        is_full = sum(partition.records.size for partition in partitions) > self._options.in_flight_bytes
+        for partition in partitions:
+            was_held = partition.jobs.slow_writes
+            partition.jobs.slow_writes = int(is_full and transactions.is_stalled(partition))
+            if was_held and not partition.jobs.slow_writes:
+                partition.jobs.let_go(self.runners.put)
 
     async def renew_leases(self) -> None:
         """Renew the leases until this is cancelled."""

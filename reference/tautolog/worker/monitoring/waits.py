@@ -130,10 +130,10 @@ def _rate(partition: Assigned) -> Wait | None:
 def _stall(source: Source[Assigned], *, is_busy: bool) -> Wait:
     """The wait of a partition that has a lag, runs no job, and has not moved."""
     partition = source.partition
-    if partition.offsets.unfinished:
+    if partition.offsets.unfinished and not partition.jobs.slow_writes:
         is_delayed = partition.sort_out is not None and not is_busy
         return Wait("Kafka, to store its delayed messages") if is_delayed else Wait("a free handler", None)
-    if partition.records:
+    if partition.records or partition.jobs.slow_writes:
         return Wait("Kafka, to commit the transaction with its records")
     if source.backlog or not source.wanted:
         return Wait("memory, because other messages fill in_flight_bytes")

@@ -150,6 +150,11 @@ class Transactions:
         await asyncio.gather(*(self._commit_in_time(partition, offset) for partition, offset in offsets.items()))
         return all(partition.commit.offset >= offset for partition, offset in offsets.items())
 
+    def is_stalled(self, partition: Assigned) -> bool:
+        """After `commit`: whether the partition is paused, or its transaction is slow."""
+        task = self._running.get(partition)
+        return partition in self.paused or (task is not None and not task.done())
+
     async def _commit_in_time(self, partition: Assigned, offset: int) -> None:
         if task := self._running.get(partition):
             if partition.revoked and partition not in self.paused:

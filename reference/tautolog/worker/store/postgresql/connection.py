@@ -53,7 +53,7 @@ SELECT count(*) || ' ' || sum(
 """The numbers of write locks and of written rows, or NULL without such a lock. Only a change of them means anything,
 because they include what the worker has written, and what the handler has committed."""
 NOTE_WRITES = f"""
-SELECT set_config('tautolog.writes', ({_WRITES}), true) WHERE pg_current_xact_id_if_assigned() IS NOT NULL"""  # constants
+SELECT set_config('tautolog.writes', ({_WRITES}), true) WHERE pg_current_xact_id_if_assigned() IS NOT NULL"""
 HAS_CHANGES = f"""
 SELECT CASE WHEN pg_current_xact_id_if_assigned() IS NOT NULL THEN (
     SELECT count(*) > {{savepoints:d}} FROM pg_locks WHERE pid = pg_backend_pid() AND locktype = 'transactionid'
