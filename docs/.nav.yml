@@ -1,40 +1,15 @@
 nav:
   - index.md
-  - Test and prove:
+  - Test your own code:
       - Read in order:
-          - how-to/run-property-tests-in-ci.md
-          - how-to/replay-a-failure.md
-          - how-to/prove-your-own-model.md
           - how-to/test-my-application.md
           - how-to/test-with-pytest.md
-          - how-to/test-a-broker.md
+          - how-to/prove-your-own-model.md
       - When you need it:
-          - how-to/simulate.md
-          - how-to/check-your-kafka.md
-  - Run a broker:
-      - Read in order:
-          - tutorial/first-ten-minutes.md
-          - how-to/run-a-broker.md
-          - how-to/deploy-on-three-hosts.md
-          - how-to/monitor-a-cluster.md
-          - how-to/back-up-a-topic.md
-          - how-to/runbook.md
-      - Procedures of the runbook:
-          - how-to/replace-a-disk.md
-          - reference/full-and-stalled-disks.md
-          - how-to/repair-a-damaged-log.md
-          - how-to/check-a-data-directory.md
-          - reference/clocks-and-identity.md
-          - how-to/end-an-open-transaction.md
-      - When you need it:
-          - how-to/replace-the-kafka-container.md
-          - how-to/secure-a-cluster.md
-          - how-to/permissions-and-quotas.md
-          - how-to/grow-a-cluster.md
-          - how-to/upgrade-a-cluster.md
-          - how-to/move-a-data-directory.md
-          - how-to/mirror-a-cluster.md
-          - how-to/keep-old-data-in-an-object-store.md
+          - reference/testing.md
+          - reference/simulated-python.md
+          - reference/models.md
+          - reference/traces.md
   - Write a worker:
       - Read in order:
           - how-to/write-a-worker.md
@@ -45,62 +20,69 @@ nav:
       - When you need it:
           - tutorial/survive-a-burst-and-failures.md
           - how-to/use-postgresql.md
-          - how-to/use-the-inbox-with-postgresql.md
+          - reference/postgresql.md
           - how-to/delay-messages.md
           - how-to/route-records.md
           - how-to/use-a-topic-as-a-queue.md
           - how-to/come-from-celery-or-faststream.md
-  - Look up:
-      - Names in failures:
-          - reference/guarantees.md
+          - reference/handlers.md
+          - reference/schemas.md
+          - explanation/workers.md
+  - Run a broker:
+      - Read in order:
+          - tutorial/first-ten-minutes.md
+          - how-to/run-a-broker.md
+          - how-to/deploy-on-three-hosts.md
+          - how-to/monitor-a-cluster.md
+          - how-to/back-up-a-topic.md
+          - how-to/runbook.md
+      - When you need it:
+          - how-to/replace-the-kafka-container.md
+          - how-to/secure-a-cluster.md
+          - how-to/permissions-and-quotas.md
+          - how-to/grow-a-cluster.md
+          - how-to/upgrade-a-cluster.md
+          - how-to/mirror-a-cluster.md
+          - how-to/keep-old-data-in-an-object-store.md
+          - reference/deployment.md
+          - how-to/replace-a-disk.md
+          - how-to/repair-a-damaged-log.md
+          - reference/full-and-stalled-disks.md
+          - how-to/end-an-open-transaction.md
+  - Test a broker:
+      - Read in order:
+          - tutorial/prove-and-break-a-rule.md
+          - how-to/run-property-tests-in-ci.md
+          - how-to/replay-a-failure.md
+          - how-to/test-a-broker.md
+          - how-to/check-your-kafka.md
+      - When you need it:
+          - reference/stateful-test.md
+          - reference/faults.md
+          - reference/histories.md
           - reference/anomalies.md
-          - reference/glossary.md
+  - Look up:
       - Interfaces:
           - reference/cli.md
           - reference/python.md
           - reference/configs.md
           - reference/apis.md
           - reference/inputs.md
-      - Tests of brokers:
-          - reference/stateful-test.md
-          - reference/faults.md
-          - reference/checkers.md
-          - reference/histories.md
-      - Tests of applications:
-          - reference/testing.md
-          - reference/fixtures.md
-          - reference/simulated-python.md
-          - reference/simulated-confluent-kafka.md
-      - Models:
-          - explanation/models
-          - reference/model-language.md
-          - reference/models.md
-          - reference/traces.md
-      - The broker:
-          - reference/deployment.md
-          - reference/cluster-operations.md
           - reference/limits.md
-          - explanation/scaling.md
-          - reference/older-releases.md
-      - The worker:
-          - explanation/workers.md
-          - reference/handlers.md
-          - reference/schemas.md
-          - reference/postgresql.md
-          - reference/managed-kafka.md
+      - Names:
+          - reference/guarantees.md
+          - reference/glossary.md
       - Why you can trust it:
           - explanation/evidence.md
+          - explanation/models
           - explanation/replication.md
-          - explanation/security.md
           - reference/losses.md
-          - reference/removals.md
           - explanation/experiments.md
       - Comparisons:
           - reference/compatibility.md
           - reference/differences.md
           - explanation/benchmarks.md
           - explanation/which-queue.md
-          - explanation/other-tools.md
       - Changing Tautolog:
           - ARCHITECTURE.md
           - decisions

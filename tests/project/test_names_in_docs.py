@@ -88,7 +88,7 @@ def test_menu_of_the_site_has_each_page_once():
     assert sorted(listed) == LISTED
 
 
-@pytest.mark.parametrize("way", ["Test and prove", "Run a broker", "Write a worker"])
+@pytest.mark.parametrize("way", ["Test your own code", "Write a worker", "Run a broker", "Test a broker"])
 def test_each_way_has_at_most_six_pages_in_the_order_of_the_menu(way):
     section = PAGES["docs/index.md"].split(f"## {way}\n")[1].split("\n## ")[0]
     numbered = re.findall(r"^\d\. \[.*?\]\((\S+)\)", section, re.MULTILINE)
