@@ -59,7 +59,8 @@ Unless they are set, `default.replication.factor` and `min.insync.replicas` rise
 As in Kafka, that command lists the two [throttles](cluster-operations.md#moves) `leader.replication.throttled.rate` and `follower.replication.throttled.rate`
 only while they are set. Tautolog also has configs of its own, for [automatic reassignments](cluster-operations.md#what-moves-by-itself),
 [disks](full-and-stalled-disks.md#when-a-disk-does-not-work), [corrupt logs](../how-to/repair-a-damaged-log.md#when-a-broker-checks),
-[clocks and empty disks](clocks-and-identity.md), [elections](../explanation/replication.md#electing-a-leader-by-comparing-logs),
+[clocks](full-and-stalled-disks.md#clocks), [empty disks](../how-to/replace-a-disk.md#a-cluster-bootstrapped-twice),
+[elections](../explanation/replication.md#electing-a-leader-by-comparing-logs),
 [tiered storage](../how-to/keep-old-data-in-an-object-store.md#configs) and [security](../how-to/secure-a-cluster.md).
 
 `max.replication.factor=N` lets a small cluster run a program that was written for a large one. A new topic that asks for more replicas, by

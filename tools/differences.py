@@ -160,13 +160,13 @@ OTHERS: dict[str, list[Other]] = {
         ),
         Other(
             "One broker's clock is wrong",
-            "[nothing expires on it](clocks-and-identity.md#clocks), and followers apply time-based retention only after their leader does",
+            "[nothing expires on it](full-and-stalled-disks.md#clocks), and followers apply time-based retention only after their leader does",
             "each replica deletes according to its own clock",
             Why.LOSS,
         ),
         Other(
             "Two clusters with the same `cluster.id`, a cloned broker, or voters with older copies",
-            "[are rejected](clocks-and-identity.md#a-cluster-bootstrapped-twice), and `cluster health` reports why",
+            "[are rejected](../how-to/replace-a-disk.md#a-cluster-bootstrapped-twice), and `cluster health` reports why",
             "only a second broker with a different directory is rejected, while the first is running",
             Why.LOSS,
         ),

@@ -29,7 +29,7 @@ STORE_FAILOVER = (
 )
 RESTORED_EPOCHS = (
     "A restored cluster reuses leader epochs and producer ids, unless you "
-    "[run `recover --restored`](../how-to/move-a-data-directory.md#restore)."
+    "[run `recover --restored`](../how-to/replace-a-disk.md#restore)."
 )
 
 PARTS: dict[str, dict[str, Section]] = {
@@ -219,7 +219,7 @@ PARTS: dict[str, dict[str, Section]] = {
             exceptions=(
                 "`recover` on several nodes [splits the "
                 "cluster](../how-to/replace-a-disk.md#if-the-cluster-is-split), and controllers with empty disks can "
-                "[bootstrap a second one](clocks-and-identity.md#a-cluster-bootstrapped-twice)."
+                "[bootstrap a second one](../how-to/replace-a-disk.md#a-cluster-bootstrapped-twice)."
             ),
         ),
         "needless-election": Section(properties=("quorum.followed_leader_stays",)),
@@ -257,7 +257,9 @@ PARTS: dict[str, dict[str, Section]] = {
         "slowed-client": Section(
             exceptions="With `--fsync interval`, records wait for the syncs of a transaction in their partition.",
         ),
-        "early-expiry": Section(exceptions="[A wrong clock](clocks-and-identity.md#clocks) can expire offsets early."),
+        "early-expiry": Section(
+            exceptions="[A wrong clock](full-and-stalled-disks.md#clocks) can expire offsets early."
+        ),
     },
     "Other findings": {
         "broker-failed": Section(

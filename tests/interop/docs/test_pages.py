@@ -67,7 +67,7 @@ def test_page_works_from_top_to_bottom(page, tmp_path, request):
 
 
 def test_page_works_without_namespaces(tmp_path):
-    assert follow(ROOT / "docs/how-to/check-a-data-directory.md", tmp_path, other_ports=True) == ""
+    assert follow(ROOT / "docs/how-to/end-an-open-transaction.md", tmp_path, other_ports=True) == ""
 
 
 def block(language, text, mark=""):

@@ -23,6 +23,10 @@ next leader is elected.
 
 The coordinator's metadata may lag behind an unclean election. So it asks the leader even without a known loss, unless it is in sync itself.
 If the leader knows a later epoch, the consumer tries again until the coordinator knows it too.
+
+A group can be rewound needlessly: if a commit without a real leader epoch arrives before the coordinator learns of the
+new leader, or if an operator has set the offset past the synced records. A share group is not rewound, so it
+skips the new records below such a start offset.
 """
 
 from __future__ import annotations

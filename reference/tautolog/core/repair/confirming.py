@@ -7,7 +7,8 @@ The epochs and the end of a log say nothing about its bytes, and the deleted fol
 * If a move only removes replicas, nobody reads the log that stays. So a leader with known damage confirms nothing, and a leader without
   an in-sync follower first reads its whole log.
 
-The former replica asks again until then.
+The former replica asks again until then. A leader with an in-sync follower does not read its log, so the last good copy
+is lost if all remaining replicas have undetected corruption in the same record.
 """
 
 from __future__ import annotations

@@ -4,6 +4,14 @@ A transaction that was open before the damage may have ended in it. Without a ma
 or give it the outcome of its producer's next transaction. So the discard stores what the log knows of it. An unknown
 outcome becomes an abort, because consumers must not get aborted records. Known aborts keep their own offsets
 (`NewSegment`).
+
+This has limits:
+
+* A transaction that is aborted in this way, and continues after the damage, loses only its first part.
+* A replica that has kept its snapshots keeps the true outcome, so the replicas can differ.
+* If the damage has fewer offsets than there are such transactions, some get no marker, and share the outcome of their
+  producer's next transaction.
+* A transaction without a record within `_SEARCHED_BYTES` can look open to a replica that copies the log.
 """
 
 from __future__ import annotations

@@ -79,6 +79,13 @@ The two files can themselves be lost:
 * Without the manifest, the recovery point is the synced end, and records that a former leader sets aside count as acknowledged. If it is
   corrupt, the broker counts as one whose power has failed. While the disk refuses to read it, no log opens.
 
+Some combinations of lost files remain undetected:
+
+* Without the manifest and a recent checkpoint, the log ends at a missing segment, and the later ones are set aside. A
+  sole replica can then use their offsets again, while health reports an error.
+* Without the manifest, the checkpoint and the leader epochs, the log takes deleted records for missing ones.
+* Without the manifest, a segment from before a `give-up` is served again, unless other files show newer leader epochs.
+
 A restored snapshot restores both files, too. Only the other replicas can show that, or for a sole replica the metadata
 (`core/partition/losses/synced_ends.py`).
 """

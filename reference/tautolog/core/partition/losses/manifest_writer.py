@@ -6,6 +6,7 @@ response waits for a second sync, and no sync of records is added.
 A leader's high watermark (`Note.led_end`) explains a divergence. Suppose that a leader crashes, misses the next election, and returns with records that
 the new leader lacks. Either no follower had fetched them, or the new leader was restored from a backup. The records are set aside
 in both cases, but only the second needs an operator. `may_be_acknowledged` tells the cases apart.
+It mistakes the commits of the last 200 ms before the crash for the first case, so health gives only a warning for them.
 """
 
 from __future__ import annotations

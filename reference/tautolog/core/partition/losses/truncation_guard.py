@@ -14,6 +14,10 @@ Set-aside records make the cluster unhealthy, unless they are only the uncommitt
 
 Deleting the records below the leader's start offset needs no guard. Only retention and DeleteRecords raise the start offset of a
 replicated log; missing files never do, even if the checkpoint is missing too.
+
+One loss remains. A sole replica loses records, and a reassignment then adds a broker whose old folder has their last
+copy. If the leader's log already starts after them, that broker deletes them, unless it has compared the two logs since
+its start. If it sets them aside instead, health gives only a warning.
 """
 
 from __future__ import annotations
