@@ -171,9 +171,17 @@ def job_model():
 
 
 def claims_as_in_the_guide(task, _seen):
-    names = {"book_the_fee": partial(sql, BOOK), "send_mail": mock.Mock(side_effect=OSError)}
+    from tautolog.worker.django import atomic
+
     jobs = job_model().objects.filter(name="job")
-    run_sample("how-to/use-the-inbox-with-postgresql.md", "send_mail()", task, jobs=jobs, **names)
+    if not jobs.filter(state="new").update(state="running"):  # committed at once
+        return
+    try:
+        with atomic(task.message):
+            sql(BOOK)
+        raise OSError("the mail server is down")
+    finally:
+        jobs.update(state="new")  # rolled back with the failed attempt
 
 
 def test_claim_of_the_guide_gives_a_dead_letter_that_says_what_to_do_first(handle):

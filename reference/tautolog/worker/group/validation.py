@@ -18,6 +18,7 @@ A truncation that is noticed still has the limits that `docs/explanation/workers
 - With "lease" and "inbox", a new record is skipped if it and the lost one were delayed, and have the same key, value
   and timestamp.
 - With "inbox", the same key and value suffice if a reset of the group had taken the lost record back.
+- If both records have the same key and value, a receiving worker skips what the new record's handler sends.
 - With "transactional", a copy with the lost record's `tautolog.id` runs at the lost offset. At another offset it is
   skipped if the lost record's handler had started, even if that transaction never committed.
 - The store ignores the finished offsets of an expelled worker only once the next owner has saved the new epoch. It

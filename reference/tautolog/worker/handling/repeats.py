@@ -14,6 +14,10 @@ A delayed message needs no mark, because all its copies have one offset.
 Two rare records keep a wrong mark. If Redis has executed only some commands of a handler, the record counts as failed,
 but its id is saved, so only a reset of all partitions to their start repeats it. And a duplicate that expires or cannot
 be decoded becomes a dead letter before its id is looked up, so its redrive can double an effect that has stayed.
+
+A rebuild also has no guarantee for a duplicate whose first copy is deleted before it is reprocessed, unless all
+partitions were reset to their start after that deletion. Nor has it one if a worker of 0.13 picks up the reset, or has
+read two copies with the reset between them.
 """
 
 from __future__ import annotations

@@ -89,7 +89,7 @@ def test_settings_of_the_manual_configure_a_worker(tmp_path, monkeypatch):
     monkeypatch.setattr(sys, "path", list(sys.path))
     monkeypatch.delitem(sys.modules, "login", raising=False)
     (tmp_path / "login.py").write_text("def token():\n    return 'signed'\n")
-    page = (Path(__file__).parents[4] / "docs/reference/managed-kafka.md").read_text()
+    page = (Path(__file__).parents[4] / "docs/explanation/workers.md").read_text()
     workers = {}
     for service, text in re.findall(r"### ([^\n]+)\n\n```properties\n(.*?)```", page, re.DOTALL):
         (tmp_path / "client.properties").write_text(text)
