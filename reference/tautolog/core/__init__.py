@@ -86,6 +86,8 @@ Files without records:
 * at startup, a checkpoint of records that were given up, with its epochs and snapshots:
   `core/log/recovery/restored/history.py`
 * an unfinished copy of a segment that somebody has removed while it was open: `core/repair/removed_segments.py`
+* the indexes and the open file of a segment that somebody has removed, when this broker stops being its replica:
+  `core/partition/storage/log_manager.py`
 * small files that somebody has removed, which the node writes again from memory: `core/runtime/small_files.py`,
   `net/disk/own_files.py`
 * the marker files and the reserve of the data directory: `net/disk/directory.py`, `net/disk/reserve.py`

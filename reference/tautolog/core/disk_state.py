@@ -61,8 +61,9 @@ class DiskState:
         self, runtime: Runtime, quorum: Quorum, lifecycle: Lifecycle, replicas: Replicas, tiering: Tiering
     ) -> None:
         self.problem: DiskProblem | None = None
-        self.space = 0, 0
-        """The size and the free bytes of the file system, as the server last saw them. The size is 0 if they are unknown."""
+        self._space = 0, 0
+        self.copied_bytes = 0
+        """What copies of removed segments have taken since `space` was measured."""
         self._runtime = runtime
         self._quorum = quorum
         self._lifecycle = lifecycle
@@ -71,6 +72,16 @@ class DiskState:
         tiering.backpressure.space = lambda: self.space
         self._retention: Timer | None = None
         runtime.problems.watch(self._problems)
+
+    @property
+    def space(self) -> tuple[int, int]:
+        """The size and the free bytes of the file system, as the server last saw them. The size is 0 if unknown."""
+        return self._space
+
+    @space.setter
+    def space(self, measured: tuple[int, int]) -> None:
+        self._space = measured
+        self.copied_bytes = 0
 
     def _problems(self) -> Iterator[OwnProblem]:
         if self.problem is not None:

@@ -287,7 +287,9 @@ def run(options: Options, ready: Callable[[str], None]) -> BaseException | None:
                 object_store=object_store,
             )
             server.driver.stops_on_bugs = os.environ.get(STOP_ON_BUG) == "1"
-            broker.removed_files.finders.append(OwnFiles(options.data, storage).missing_files)
+            own_files = OwnFiles(options.data, storage)
+            broker.removed_files.finders.append(own_files.missing_files)
+            broker.removed_files.is_directory_taken = own_files.is_taken
             disk = DiskProbe(broker, server, storage, options.data)
             _observe(options, broker, server, web, disk, listeners.security)
             _watch_certificates(listeners.security)

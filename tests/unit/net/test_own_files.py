@@ -57,3 +57,25 @@ def test_file_that_was_saved_after_the_check_is_not_overwritten(root):
     with pytest.raises(StorageError):
         missing.write()
     assert config.read_text() == "new"
+
+
+def test_directory_is_taken_while_it_has_the_identity_of_another_node(root):
+    files = OwnFiles(root, FileStorage(root))
+    before = contents(root)
+    assert not files.is_taken()
+    shutil.rmtree(root)
+    assert not files.is_taken()
+    os.close(directory.claim(root)[1])
+    assert files.is_taken()
+    shutil.rmtree(root)
+    assert not files.is_taken()
+    root.mkdir()
+    restore(files)
+    assert contents(root) == before
+
+
+def test_data_directory_returns_as_private_as_it_was_created(root):
+    storage = FileStorage(root)
+    shutil.rmtree(root)
+    storage.replace("t-0/log-checkpoint", b"content")
+    assert root.stat().st_mode & 0o077 == 0

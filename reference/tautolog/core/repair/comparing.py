@@ -296,6 +296,8 @@ class Comparisons:
             f"leader {partition.leader} has other records at the first of these offsets, "
             "because restored nodes took writes before the recovery"
         )
+        if (old_end := _end_of_old_records(partition)) < log.end_offset:
+            why += f"; it has those from offset {old_end} on, too, so do not send them again"
         then = partial(self._follow_again, partition, log.end_offset)
         truncate_and_set_aside(self._runtime, partition, offset, Reason(why), then)
         replication.removed(partition)  # a response in flight must append nothing

@@ -72,6 +72,9 @@ class RemovedFiles:
             quorum.log.files.checkpoints.missing_files,
         ]
         """The small files outside of the partitions. The server adds those that the core does not see."""
+        self.is_directory_taken: Callable[[], bool] = lambda: False
+        """Whether another node was started in place of the removed directory. The server sets this attribute."""
+        self._is_taken = False
         self._appended: dict[LocalLog, int] = {}
         """The logs with appends since the last turn, each with an offset at or below the first one."""
         self._unchecked: deque[Partition] = deque()
@@ -89,6 +92,10 @@ class RemovedFiles:
         runtime.problems.watch(self._problems)
 
     def _problems(self) -> Iterator[OwnProblem]:
+        if self._is_taken:
+            text = "has lost its data directory, and another node has created a new one at the same path"
+            advice = "Keep this node running, stop the other one, and move that directory away."
+            yield OwnProblem(FILE_MISSING, text, f"{advice} This node then writes its files again.")
         if self._unwritten:
             path, (_, reason) = next(iter(self._unwritten.items()))
             text = f"lacks {count(len(self._unwritten), 'file')} that its next start needs, such as {path}: {reason}"
@@ -116,10 +123,14 @@ class RemovedFiles:
 
     def _begin_turn(self) -> None:
         problem = self._disk.problem
-        if problem is None or problem.kind is DiskProblemKind.FULL:
-            self._runtime.slices.start("the check for removed files", self._turn(), self.start)
-        else:  # each call may wait for this disk, or show an empty mount point
+        if problem is not None and problem.kind is not DiskProblemKind.FULL:
+            self.start()  # each call may wait for this disk, or show an empty mount point
+            return
+        self._is_taken = self.is_directory_taken()
+        if self._is_taken:  # the files of this node would replace those of the other one
             self.start()
+        else:
+            self._runtime.slices.start("the check for removed files", self._turn(), self.start)
 
     def _turn(self) -> Work:
         metadata_log = self._quorum.log.files
@@ -172,6 +183,8 @@ class RemovedFiles:
 
     def close(self) -> None:
         """Write all missing files at a clean stop. The caller syncs them."""
+        if self.is_directory_taken():
+            return
         metadata_log, outbox = self._quorum.log, self._runtime.outbox
         earlier_effects = len(outbox)
         for finder in self.finders:

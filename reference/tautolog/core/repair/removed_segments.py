@@ -7,6 +7,9 @@ The node therefore copies it, syncs the copy, and renames it. A start completes 
 A full disk would stop every partition of the node. So the node copies one segment at a time, and only if twice its size
 is free. The rename closes the removed file, which frees its space for the next copy. A segment that does not fit stays
 open and readable, and its log accepts records in a new segment. The node does not stop, because that closes the file.
+
+But a file keeps its space if it was only moved on the same disk, or has a hard link, or is in a snapshot. So the space
+counts as free only when a measurement shows it, and all copies together leave half of the room, or `AMPLE_BYTES`.
 """
 
 from __future__ import annotations
@@ -35,6 +38,7 @@ from tautolog.core.runtime.slices import Work
 FIRST_PAUSE_MS: Final = 2000
 MAX_PAUSE_MS: Final = 600_000
 """The pause after a failed copy doubles up to this. A copy can fail at a quota, and each attempt then uses it up."""
+AMPLE_BYTES: Final = 1 << 30
 _KEEP_RUNNING: Final = "Keep this node running, because it has the removed files open, and a stop closes them."
 
 
@@ -85,6 +89,8 @@ class RemovedSegments:
         self._rescues: dict[Segment, _Rescue] = {}
         self._round: deque[_Rescue] = deque()
         """The rescues that the current round has not ended yet. Only the first one can have a copy."""
+        self._most_free_bytes = 0
+        """The most room that the disk has had since there were no rescues."""
         runtime.problems.watch(self._problems)
 
     def __contains__(self, segment: Segment) -> bool:
@@ -101,11 +107,15 @@ class RemovedSegments:
         if rescue.segment is rescue.local.active:
             rescue.local.roll(self._runtime.now)
 
-    def _fits(self, segment: Segment) -> bool:
-        """Whether a copy leaves as much room for the other logs as it takes."""
+    def _needed_bytes(self, segment: Segment) -> int:
+        """A copy leaves at least as much room for the other logs as it takes."""
+        return segment.size + max(segment.size, min(self._most_free_bytes // 2, AMPLE_BYTES))
+
+    def _fits(self, segment: Segment, taken_bytes: int = 0) -> bool:
+        """Whether there is room for a copy, if `taken_bytes` of the measured space are no longer free."""
         disk_bytes, free_bytes = self._disk.space
         is_unknown = disk_bytes == 0
-        return is_unknown or free_bytes >= 2 * segment.size
+        return is_unknown or free_bytes - taken_bytes >= self._needed_bytes(segment)
 
     def _problems(self) -> Iterator[OwnProblem]:
         rescues = [rescue for rescue in self._rescues.values() if rescue.is_in_log]
@@ -114,7 +124,7 @@ class RemovedSegments:
         largest = max((rescue.segment for rescue in rescues), key=attrgetter("size"))
         failures = [rescue.failure for rescue in rescues if rescue.failure]
         if not self._fits(largest):
-            obstacle = f"its copy needs {2 * largest.size} free bytes"
+            obstacle = f"its copy needs {self._needed_bytes(largest)} free bytes"
             remedy = "Free that space, or enlarge the disk."
         elif failures:
             obstacle = f"a copy has failed: {failures[0]}"
@@ -129,6 +139,8 @@ class RemovedSegments:
 
     def resume(self) -> None:
         """Begin a round, unless one is running. It copies each segment that fits now."""
+        _, free_bytes = self._disk.space
+        self._most_free_bytes = max(self._most_free_bytes, free_bytes) if self._rescues else 0
         if self._rescues and not self._round:
             self._round.extend(self._rescues.values())
             self._start(self._copying_next())
@@ -142,10 +154,11 @@ class RemovedSegments:
             yield RECORD
             rescue = self._round[0]
             local, version = rescue.local, rescue.local.reader.version
+            is_due = self._runtime.now.monotonic_ms >= rescue.due_ms
             try:
                 if not rescue.is_in_log or not is_removed(rescue.segment) or not is_open(rescue.segment):
                     del self._rescues[rescue.segment]
-                elif self._fits(rescue.segment) and self._runtime.now.monotonic_ms >= rescue.due_ms:
+                elif is_due and self._fits(rescue.segment, self._disk.copied_bytes):
                     self._end_appends(rescue)
                     yield from self._copying(rescue)
                     local.when_durable(partial(self._start, self._renaming(rescue, version)))
@@ -181,6 +194,7 @@ class RemovedSegments:
     def _rename(self, rescue: _Rescue) -> None:
         segment = rescue.segment
         segment.storage.rename(rescue.copy_path, segment.log_path)
+        self._disk.copied_bytes += segment.size
         del self._rescues[segment]
         self._written_again(segment.log_path)
 

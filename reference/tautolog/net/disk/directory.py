@@ -93,7 +93,7 @@ def claim(
         unnamed = not any(identity.directory_id)
         if unnamed:
             identity = identity._replace(directory_id=system.urandom(16))
-        if unnamed or (_marker(root, system) or {}).get(VERSION) != str(data_version.CURRENT):
+        if unnamed or (read_marker(root, system) or {}).get(VERSION) != str(data_version.CURRENT):
             _write_marker(root, identity, system)
         if NEW_NODE in system.listdir(
             str(root)
@@ -191,7 +191,7 @@ def _identity(root: Path, node_id: int | None, cluster_id: str | None, system: S
     """Read the identity of the directory. Return None if it is new. Raises `Refused` if it belongs to another node or program."""
     try:
         names = {name.rstrip("/") for name in system.listdir(str(root))}
-        written = _marker(root, system) if MARKER in names else None
+        written = read_marker(root, system) if MARKER in names else None
     except FileNotFoundError:
         return None
     except OSError as error:
@@ -333,12 +333,12 @@ def _holds_brokers(root: Path, names: set[str], system: System) -> bool:
     """Whether this is the directory of `serve --brokers`, which has a numbered folder for each broker."""
     for name in sorted(filter(str.isdecimal, names)):
         with contextlib.suppress(OSError):
-            if (_marker(root / name, system) or {}).get("written.by") == "tautolog":
+            if (read_marker(root / name, system) or {}).get("written.by") == "tautolog":
                 return True
     return False
 
 
-def _marker(root: Path, system: System) -> dict[str, str] | None:
+def read_marker(root: Path, system: System) -> dict[str, str] | None:
     """Read the properties in the marker, or return None if it does not exist."""
     try:
         lines = read_file(system, f"{root}/{MARKER}").decode(errors="replace").splitlines()

@@ -15,7 +15,7 @@ from typing import Final
 
 from tautolog.core.runtime.ports import Storage, StorageError
 from tautolog.core.runtime.small_files import MissingFile
-from tautolog.net.disk.directory import CONFIG, LAST_RUN, LOCK, MARKER, PID, REMOTE, SCHEMAS
+from tautolog.net.disk.directory import CONFIG, LAST_RUN, LOCK, MARKER, PID, REMOTE, SCHEMAS, read_marker
 from tautolog.net.disk.system import REAL, System, read_file, write_all
 
 _CHANGED_BY_OTHERS: Final = CONFIG, f"{SCHEMAS}/schemas.json"
@@ -34,6 +34,17 @@ class OwnFiles:
         self._lock_descriptor: int | None = None
         for name in _NAMES:
             self._is_missing(name)
+        self._directory_id = self._stored_directory_id()
+
+    def is_taken(self) -> bool:
+        """Whether the directory has the identity of another node, which was started after its removal."""
+        return self._directory_id is not None and self._stored_directory_id() not in {None, self._directory_id}
+
+    def _stored_directory_id(self) -> str | None:
+        try:
+            return (read_marker(self._root, self._system) or {}).get("directory.id")
+        except OSError:
+            return None
 
     def missing_files(self) -> Iterator[MissingFile]:
         """Yield the files that somebody has removed, and remember the content of the others."""

@@ -572,9 +572,10 @@ class FileStorage:
         missing = missing_folders(self._system, parent(f"{self._root}/{path}"))
         if missing:
             self._unsynced.add_name(path, levels=1 + len(missing))
+        # The metadata log has credentials. The root is missing only if somebody has removed it.
+        modes = {self._root: 0o700, f"{self._root}/{METADATA_FOLDER}": 0o770}
         for new in missing:
-            has_credentials = new == f"{self._root}/{METADATA_FOLDER}"
-            self._system.mkdir(new, 0o770 if has_credentials else 0o777)
+            self._system.mkdir(new, modes.get(new, 0o777))
         if missing:
             self._own_folders.add(parent(path))
 

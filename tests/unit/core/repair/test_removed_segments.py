@@ -220,7 +220,12 @@ def test_older_segments_are_written_again(is_busy, end):
 def with_room(world, files, free_bytes):
     """Give the disk this much room, and tell the broker, as its server would."""
     files.disk.capacity = files.disk.system.used + free_bytes
-    world.processes[1].broker.disk.space = files.disk.capacity, free_bytes
+    measure(world, files)
+
+
+def measure(world, files):
+    capacity = files.disk.capacity
+    world.processes[1].broker.disk.space = capacity, capacity - files.disk.system.used
 
 
 def large_segments():
@@ -237,10 +242,62 @@ def test_segments_are_copied_one_at_a_time():
     unlink(files, files.ending_with(".log"))
     copies = []
     world.on_step = lambda _: copies.append(len(files.ending_with(RESCUED)))
-    world.run(PASS_MS + 2 * TURN_MS)
+    for _ in range(20):
+        world.run(1000)
+        # Each rename frees what its copy has taken. The simulated disk does not count removed files.
+        world.processes[1].broker.disk.space = files.disk.capacity, 2 * largest
     assert (max(copies), world.kinds(1)) == (1, {"segment-removed"})
     files.restart(cleanly=False)
     assert (offsets(world), errors(world)) == (list(range(40)), [])
+
+
+def test_copies_of_files_that_were_moved_on_the_same_disk_leave_room_for_other_logs():
+    """A moved file keeps its space when the node closes it, as does one with a hard link or in a snapshot."""
+    world = ModelledCluster(1, 1)
+    files = Files(world)
+    for _ in range(40):
+        world.write((b"k", bytes(10_000)))
+        world.roll(1)
+    world.run(5000)
+    with_room(world, files, 200_000)
+    files.disk.system.mkdir(f"{ROOT}/lost+found")
+    for number, path in enumerate(files.ending_with(".log")):
+        files.disk.system.rename(f"{ROOT}/{path}", f"{ROOT}/lost+found/{number}")
+    for _ in range(20):
+        world.run(1000)
+        measure(world, files)
+    assert world.kinds(1) == {"file-missing", "segment-removed"}
+    assert files.disk.capacity - files.disk.system.used > 90_000
+
+
+@pytest.mark.parametrize("removed", [".log", ""], ids=["segments", "all files"])
+@pytest.mark.parametrize("is_noticed", [True, False])
+def test_deletion_of_the_topic_closes_its_removed_segments_to_free_their_space(removed, is_noticed):
+    world, files, largest = large_segments()
+    with_room(world, files, largest)
+    segments = files.ending_with(".log")
+    unlink(files, files.ending_with(removed))
+    if is_noticed:
+        assert world.run(PASS_MS + TURN_MS, lambda: errors(world))
+    world.ask(1, requests.delete_topic("t"), 5)
+    world.run(2 * TURN_MS)
+    assert not world.kinds(1)
+    assert not any(map(files.disk.storage.size, segments))  # a removed file has a size only while it is open
+
+
+def test_nothing_is_written_again_while_the_directory_belongs_to_another_node():
+    world, files = written()
+    check = world.processes[1].broker.removed_files
+    check.is_directory_taken = lambda: True
+    removed = [files.segment(0), state.PATH]
+    unlink(files, removed)
+    world.run(3 * PASS_MS)
+    assert "another node" in " ".join(errors(world))
+    world.act(1, lambda _: check.close())
+    assert not any(map(files.disk.named_size, removed))
+    check.is_directory_taken = lambda: False
+    world.run(PASS_MS + TURN_MS)
+    assert (all(map(files.disk.named_size, removed)), errors(world)) == (True, [])
 
 
 @pytest.mark.parametrize("end", ["room", "stop"])

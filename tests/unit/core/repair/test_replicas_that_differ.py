@@ -249,6 +249,13 @@ def with_undiscovered_difference(seed=1):
     return world
 
 
+def test_health_says_which_of_the_records_that_are_set_aside_must_not_be_sent_again():
+    world = with_undiscovered_difference()
+    world.run(20_000)
+    assert world.set_aside(3) == ["d=1", "n=1"]
+    assert "it has those from offset 4 on, too, so do not send them again" in " ".join(world.problems(3))
+
+
 def test_health_fails_and_nothing_is_truncated_while_the_records_cannot_be_set_aside(monkeypatch):
     world = with_undiscovered_difference()
 

@@ -176,6 +176,7 @@ class LogManager:
         had_files = self.failures.pop((topic.name, index), None) is not None or was_queued
         former = self.former_replicas
         if partition is not None:
+            _close_removed_segments(partition.log)
             with suppress(StorageError):  # the cleaner's file is deleted with the folder
                 partition.log.abandon()
             former.add(partition.log.folder, partition.log, in_sync=self._node_id in partition.isr)
@@ -208,3 +209,11 @@ class LogManager:
         else:
             return True
         return False
+
+
+def _close_removed_segments(log: Log) -> None:
+    """Free the space of the open files that somebody has removed. The deletion of a folder finds only named ones."""
+    with suppress(StorageError):
+        for segment in log.segments:
+            if segment.size and not segment.storage.named_size(segment.log_path):
+                segment.remove()
