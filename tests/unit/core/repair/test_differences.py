@@ -23,7 +23,7 @@ def marker(outcome=ControlType.COMMIT, timestamp=5, epoch=0):
 
 
 def compacted(data, *kept):
-    return finish(cleaned_batch(data, parse(data), lambda span: span.offset_delta in kept, 99))
+    return finish(cleaned_batch(data, parse(data), lambda offset, *_: offset - parse(data).base_offset in kept, 99))
 
 
 def empty(data):
