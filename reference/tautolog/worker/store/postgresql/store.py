@@ -81,6 +81,8 @@ TABLES = {
     "tautolog_attempts": 6,
 }
 """The revision that has added each table."""
+STATE = ("tautolog_partitions", "tautolog_commits", "tautolog_ids", "tautolog_outbox")
+"""The tables that the guarantees need. If all are lost, the worker notices it by its progress (`resume.py`)."""
 OLDEST_SERVER = 14
 OWN_CONNECTIONS = 3
 """The most connections for the store's own calls. Handlers have others, so these calls never wait for a handler."""
@@ -477,6 +479,7 @@ class PostgresqlStore(Store):
         reason: BaseException | None = None
         if revision < REVISION or (missing and revision == REVISION):
             dropped = sorted(table for table in missing if revision >= TABLES[table])
+            self._refuse_partial_loss(dropped, tables)
             try:
                 await self._rows(SCHEMA.read_text(encoding="utf-8"))
             except StoreUnavailable as error:
@@ -504,6 +507,15 @@ class PostgresqlStore(Store):
             await self._check_rights(tables)
         if (rights := tables["tautolog_outbox"]).startswith("r"):
             self.outbox = PostgresqlOutbox(self._rows, self._schema, self._group, writable=rights == "rw")
+
+    def _refuse_partial_loss(self, dropped: Collection[str], tables: Collection[str]) -> None:
+        """With a new, empty table beside the old ones, nothing would show the loss any more."""
+        lost = [table for table in STATE if table in dropped]
+        if lost and any(table in tables for table in STATE):
+            raise StoreError(
+                f"{self._name} has lost {', '.join(lost)}, so effects could be doubled or records lost: "
+                f"restore a backup, or accept the loss by running {SCHEMA}"
+            )
 
     async def _check_rights(self, tables: Mapping[str, str]) -> None:
         """A missing right must stop the worker at its start, because in a handler's commit it would make dead letters."""
