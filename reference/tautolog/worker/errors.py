@@ -45,6 +45,10 @@ class CutOff(WorkerError):  # noqa: N818  # the state of the worker
     """This worker cannot read its partitions, or cannot join the group. It may succeed later."""
 
 
+class WrongStoreError(WorkerError):
+    """The store is not that of the group, or has lost its state. A restart does not help."""
+
+
 class UsageError(WorkerError):
     """The worker's settings are invalid. No message was processed."""
 

@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 import signal
 import sqlite3
+import subprocess
 import sys
 
 import pytest
@@ -283,6 +284,18 @@ def test_worker_stops_on_an_emptied_store_until_the_operator_chooses(ledger, run
         assert await ledger.drain() == "c"
 
     run(scenario())
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("kind", ["sqlite"])
+def test_supervisor_does_not_restart_a_worker_whose_store_is_emptied(ledger, run):
+    run(ledger.send("a"))
+    run(ledger.drain())
+    ledger.replace_store()
+    (ledger.folder / "app.py").write_text(APP.format(store=ledger.url, kafka=QUICK, **vars(ledger.env)))
+    command = [sys.executable, "-m", "tautolog", "work", "app:worker", "--scale", "1..2"]
+    ended = subprocess.run(command, cwd=ledger.folder, capture_output=True, text=True, timeout=40, check=False)
+    assert (ended.returncode, ended.stderr.count("has been emptied")) == (64, 1)
 
 
 @pytest.mark.parametrize("kind", ["sqlite"])

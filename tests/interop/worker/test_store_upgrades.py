@@ -18,7 +18,7 @@ from support.sizes import size
 from support.workers import QUICK, Environment, running, until
 from tautolog.local.process import ChildProcess
 from tautolog.worker import TestClient, Worker
-from tautolog.worker.store import StoreError, open_store
+from tautolog.worker.store import StoreError, WorkerStatus, open_store
 from tautolog.worker.store.postgresql.store import SCHEMA
 
 ROOT = Path(__file__).parents[3]
@@ -85,6 +85,30 @@ def test_dropped_tables_are_created_again_where_they_were(schema, postgresql, ru
         client.send("orders", 1, headers={"tautolog.id": "1"})
     assert (len(seen), schema.ask(select)) == (1, tables)
     assert "had lost its tables" in caplog.text
+
+
+@pytest.mark.parametrize("table", ["tautolog_partitions", "tautolog_commits", "tautolog_ids", "tautolog_outbox"])
+def test_store_that_has_lost_a_part_of_its_state_is_refused_until_an_operator_accepts_that(schema, run, table):
+    run(opened(schema.url))
+    schema.ask(f"DROP TABLE {table} CASCADE")
+    for _ in range(2):
+        with pytest.raises(StoreError, match=f"has lost {table}.*accept the loss"):
+            run(opened(schema.url))
+    schema.ask(SCHEMA.read_text(encoding="utf-8"))
+    run(opened(schema.url))
+
+
+def test_workers_see_each_other_through_a_link_to_their_file(tmp_path, run):
+    """Or else the newcomer would seem to have a copy."""
+
+    async def scenario():
+        async with open_store(f"sqlite:///{tmp_path}/db", "shop") as store:
+            await store.report(WorkerStatus("senior"))
+        (tmp_path / "link").symlink_to("db")
+        async with open_store(f"sqlite:///{tmp_path}/link", "shop") as store:
+            return await store.workers()
+
+    assert run(scenario()) == [WorkerStatus("senior")]
 
 
 def url_of_user(schema):

@@ -10,6 +10,8 @@ from aiokafka import AIOKafkaProducer
 from support.sizes import seeds
 from tautolog.testing import simulated
 from tautolog.worker import Worker, WorkerError
+from tautolog.worker.group.handovers import _Assignor
+from tautolog.worker.group.membership import Membership
 from tautolog.worker.group.same_store import Verdict, compare_stores
 from tautolog.worker.store.retrying import RetryingStore
 
@@ -119,26 +121,69 @@ async def test_static_member_is_checked_at_each_restart(world):
     assert (list(group.errors), await group.send()) == (["wrong"], {"senior", "corrected"})
 
 
-@pytest.mark.slow
+@pytest.mark.quick("redis")
+@pytest.mark.parametrize("kind", ["sqlite", "redis"])
 @simulated(seeds=seeds(1, 5), faults=())
-async def test_newcomer_with_a_copy_of_the_file_stops_and_one_on_a_shared_volume_does_not(world, monkeypatch):
-    """All files get one id, as if they came from one image."""
+async def test_newcomer_with_a_copy_of_the_store_stops_and_one_with_the_original_does_not(world, monkeypatch, kind):
+    """All stores get one id, as if they came from one backup."""
     record = RetryingStore.record
     monkeypatch.setattr(RetryingStore, "record", lambda store, name, _: record(store, name, "0123abcd"))
     group = await Group(world).prepare()
-    group.start("senior", "sqlite:///jobs.db")
+    original, copy = "sqlite:///jobs.db", "sqlite:///copy.db"
+    if kind == "redis":
+        original, copy = group.redis.url, group.redis.url.removesuffix("/0") + "/1"
+    group.start("senior", original)
     await group.send()
-    group.start("second", "sqlite:///copy.db")
-    group.start("third", "sqlite:///jobs.db")
+    group.start("second", copy)
+    group.start("third", original)
     await asyncio.sleep(12)
     assert (list(group.errors), await group.send()) == (["second"], {"senior", "third"})
 
 
-@pytest.mark.parametrize(("reports", "verdict"), [(["a"], None), ([], Verdict.WAIT), (["b"], Verdict.STOP)])
-def test_file_on_a_shared_volume_is_told_from_a_copy_by_its_reports(reports, verdict):
-    senior = said("id one", since=1) | {"worker": "a", "reports": ["a"]}
-    newcomer = said("id another") | {"worker": "b", "reports": reports}
+@pytest.mark.slow
+@simulated(seeds=seeds(1, 5), faults=())
+async def test_workers_that_start_together_do_not_wait_for_each_other(world, monkeypatch):
+    monkeypatch.setattr(Membership, "_stay_out", lambda *_: pytest.fail("a worker was kept out"))
+    group = await Group(world).prepare()
+    for host in ("first", "second", "third"):
+        group.start(host, group.redis.url)
+    await group.send()
+
+
+@pytest.mark.slow
+@simulated(seeds=seeds(1, 5), faults=())
+async def test_newcomer_stops_under_a_leader_that_compares_no_stores(world, monkeypatch):
+    """As a leader of 0.13."""
+
+    def assign(assignor, cluster, members):
+        return assignor._assign(cluster, members, {member: {} for member in members})
+
+    monkeypatch.setattr(_Assignor, "assign", assign)
+    group = await Group(world).prepare()
+    group.start("senior", group.redis.url)
+    await group.send()
+    group.start("second", "memory:")
+    assert await world.until(lambda: group.errors, 20)
+    assert (list(group.errors), await group.send()) == (["second"], {"senior"})
+
+
+@pytest.mark.parametrize(
+    ("reports", "since", "verdict"),
+    [({"a": True}, None, None), ({}, None, Verdict.WAIT), ({"b": False}, None, Verdict.STOP), ({"b": True}, 2, None)],
+    ids=["same", "no reports", "copy", "accepted before a failover"],
+)
+def test_store_is_told_from_a_copy_by_its_reports(reports, since, verdict):
+    senior = said("id ", since=1) | {"worker": "a", "reports": {"a": True}}
+    newcomer = said("id ", since=since) | {"worker": "b", "reports": reports}
     assert compare_stores({"senior": senior, "newcomer": newcomer}).get("newcomer") == verdict
+
+
+@pytest.mark.parametrize("since", [None, 1])
+@pytest.mark.parametrize("has_partitions", [True, False])
+def test_worker_of_the_last_release_may_have_the_id_from_before_the_store_was_emptied(since, has_partitions):
+    """A report without partitions may be that of the newcomer's predecessor."""
+    new = said("a ", "8 ", since=since) | {"worker": "b", "reports": {"a": has_partitions, "b": True}}
+    assert bool(compare_stores({"old": {"store": ["7 "]}, "new": new})) != has_partitions
 
 
 def said(*names, since=None, is_current=True, needs_leases=True):
@@ -152,14 +197,18 @@ def said(*names, since=None, is_current=True, needs_leases=True):
         (said("a ", since=1), said("b ", needs_leases=False), None),
         (said("a ", since=1), said("b ", since=2), Verdict.STOP),
         (said("a ", since=1), said(is_current=False), Verdict.WAIT),
-        (said("a ", since=1), {"store": ["7 "]}, None),
+        (said("a ", since=1), {"store": ["7 "]}, Verdict.WAIT),
+        (said("a ", "7 ", since=1), {"store": ["7 "]}, None),
+        (said("a ", since=1), {"store": ["7"]}, None),
+        (said("a ", since=1, needs_leases=False), {"store": ["7 "]}, None),
         ({"store": ["7 "]}, said("a ", "7 "), None),
         ({"store": ["7 "]}, said("a ", "8 "), Verdict.STOP),
         ({"store": ["7"]}, said("a ", "8 "), None),
         ({}, said("a "), None),
     ],
     ids=[
-        *("other host", "no leases", "expelled and back", "no response", "0.13 joins", "same as 0.13"),
+        *("other host", "no leases", "expelled and back", "no response", "0.13 joins with another"),
+        *("0.13 joins with the same", "0.13 joins without response", "0.13 joins without leases", "same as 0.13"),
         *("other than 0.13", "0.13 without response", "no worker"),
     ],
 )

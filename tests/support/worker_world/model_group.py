@@ -64,6 +64,7 @@ class ModelMember:
         names: Collection[str],
         settings: Mapping[str, Any],
         _: Any,
+        **_options: bool,
     ) -> None:
         self.host = socket.gethostname()
         self.assignor = settings["partition_assignment_strategy"][0]

@@ -57,10 +57,13 @@ class Clients:
         self.cluster = KnownCluster(options.bootstrap, self.settings, subscriptions)
         unique = uuid.uuid4().hex[:8]
         self.owner = f"{self.name}-{unique}"
-        self.store_identity = StoreIdentity(options.store, self.name)
-        self.handovers = Handovers(self.store_identity, identity.seniority, needs_leases=options.guarantee.leases)
+        needs_leases = options.guarantee.leases
+        self.store_identity = StoreIdentity(options.store, self.name, needs_leases=needs_leases)
+        self.handovers = Handovers(self.store_identity, identity.seniority, needs_leases=needs_leases)
         announced = self.handovers.announced(self.settings)
-        self.member = Member(options.bootstrap, options.group, subscriptions, announced, identity)
+        self.member = Member(
+            options.bootstrap, options.group, subscriptions, announced, identity, needs_leases=needs_leases
+        )
         self.topics = Topics(subscriptions, self.cluster, self.member)
         self.producer = Producer(options.bootstrap, settings.of_producer(options, self.name))
 

@@ -98,6 +98,23 @@ def needs_verdict(inherited: MemberAssignment, subscriptions: Iterable[MemberSub
     return bool(_verdict_in(inherited.user_data) or compare_stores(said))
 
 
+def is_unchecked(assignment: MemberAssignment) -> bool:
+    """Whether a leader that compares no stores, such as one of 0.13, may have given this to a member with another."""
+    return MARK not in assignment.user_data and not _verdict_in(assignment.user_data)
+
+
+def checked(
+    assignment: MemberAssignment, member: str, subscriptions: Mapping[str, MemberSubscription]
+) -> MemberAssignment:
+    """What the member would have got from a leader that compares the stores."""
+    verdict = compare_stores({name: _take_announcement(said) for name, said in subscriptions.items()}).get(member)
+    return _kept_out(verdict) if verdict else assignment
+
+
+def _kept_out(verdict: Verdict) -> MemberAssignment:
+    return MemberAssignment(0, [], verdict.value)
+
+
 def _verdict_in(user_data: bytes) -> Verdict | None:
     return next((verdict for verdict in Verdict if verdict.value == user_data), None)
 
@@ -115,7 +132,7 @@ class _Assignor:
 
     def assign(self, cluster: Any, members: Mapping[str, Any]) -> Any:
         said = {member: _take_announcement(one) for member, one in members.items()}
-        kept_out = {member: MemberAssignment(0, [], verdict.value) for member, verdict in compare_stores(said).items()}
+        kept_out = {member: _kept_out(verdict) for member, verdict in compare_stores(said).items()}
         accepted = {member: subscription for member, subscription in members.items() if member not in kept_out}
         return {**self._assign(cluster, accepted, said), **kept_out}
 

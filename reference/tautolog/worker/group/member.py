@@ -40,7 +40,7 @@ from tautolog.worker.connections.refusals import DENIED, NoAnswerError, describe
 from tautolog.worker.connections.retries import MUST_JOIN, NO_COORDINATOR, OF_CONNECTION, backoff_seconds
 from tautolog.worker.errors import WorkerError, first_of
 from tautolog.worker.group.assignors import AssignorCluster, MemberAssignment, MemberSubscription
-from tautolog.worker.group.handovers import Seniority, needs_verdict
+from tautolog.worker.group.handovers import Seniority, checked, is_unchecked, needs_verdict
 
 log = logging.getLogger("tautolog.worker")
 
@@ -94,12 +94,20 @@ class Member:
     """
 
     def __init__(
-        self, bootstrap: str, group: str, names: Collection[str], settings: Mapping[str, Any], identity: MemberIdentity
+        self,
+        bootstrap: str,
+        group: str,
+        names: Collection[str],
+        settings: Mapping[str, Any],
+        identity: MemberIdentity,
+        *,
+        needs_leases: bool = False,
     ) -> None:
         self.sizes: dict[str, int] = {}
         self._group = group
         self._names = sorted(names)
         self._settings = settings
+        self._needs_leases = needs_leases
         self._instance_id = settings["group_instance_id"]
         self._identity = MemberIdentity() if self._instance_id is None else identity
         self._assignors = {assignor.name: assignor for assignor in settings["partition_assignment_strategy"]}
@@ -213,6 +221,10 @@ class Member:
             if self._may_inherit and not assignments and await self._is_outdated(assignment):
                 await self._force_rebalance()
                 return None
+            if self._needs_leases and not assignments and is_unchecked(assignment):
+                if (members := await self._stable_members()) is None:
+                    return None
+                assignment = checked(assignment, joined.member_id, _subscriptions_of(members))
         except NoAnswerError:
             return None
         self._may_inherit = False
@@ -226,18 +238,20 @@ class Member:
         """
         if any(partition.topic not in self._names for partition in assignment.partitions()):
             return True
+        if (members := await self._stable_members()) is None:
+            return False
+        if needs_verdict(assignment, _subscriptions_of(members).values()):
+            return True
+        owned = {name for member in members for name in MemberAssignment.decode(member.member_assignment).partitions()}
+        sizes = self._assigned_sizes | self.sizes
+        return any((topic, number) not in owned for topic, size in sizes.items() for number in range(size))
+
+    async def _stable_members(self) -> list[Any] | None:
+        """The members of the group, or None if the next rebalance has begun."""
         (group,) = (await self._ask(DESCRIBE_GROUPS, DescribeGroupsRequest([self._group]))).groups
         if not self._is_accepted(group.error_code):
             raise NoAnswerError(name_of_code(group.error_code))
-        if group.group_state != "Stable":  # a rebalance has begun anyway
-            return False
-        if needs_verdict(assignment, (MemberSubscription.decode(member.member_metadata) for member in group.members)):
-            return True
-        owned = {
-            name for member in group.members for name in MemberAssignment.decode(member.member_assignment).partitions()
-        }
-        sizes = self._assigned_sizes | self.sizes
-        return any((topic, number) not in owned for topic, size in sizes.items() for number in range(size))
+        return list(group.members) if group.group_state == "Stable" else None
 
     async def _force_rebalance(self) -> None:
         """Leave the group, because it ignores a follower that only joins again. The next join shows whether the member id is still valid."""
@@ -409,6 +423,10 @@ class Member:
 
 def _sizes(metadata: Any) -> dict[str, int]:
     return {topic.name: len(topic.partitions) for topic in metadata.topics if not topic.error_code}
+
+
+def _subscriptions_of(members: list[Any]) -> dict[str, MemberSubscription]:
+    return {member.member_id: MemberSubscription.decode(member.member_metadata) for member in members}
 
 
 def _encoded(message: Any) -> bytes:

@@ -28,7 +28,7 @@ from aiokafka.errors import KafkaError
 from tautolog.history.operations import Operations
 from tautolog.worker.connections.refusals import describe
 from tautolog.worker.delay.topics import Names
-from tautolog.worker.errors import CutOff, WorkerError
+from tautolog.worker.errors import CutOff, WorkerError, WrongStoreError
 from tautolog.worker.group.clients import FATAL, Clients
 from tautolog.worker.group.intake import Assignment, PartitionIntake
 from tautolog.worker.group.lifetime import Leaving, Routines
@@ -202,10 +202,10 @@ class Membership:
         self._work.owned.close(list(self._work.owned.open.values()))
         if verdict is Verdict.STOP:
             self._leaving.begin(
-                WorkerError(
+                WrongStoreError(
                     f"the store {without_login(options.store)} is not that of the other workers of the group "
                     f"{options.group}, so guarantee={options.guarantee.name!r} cannot hold, and this worker stops: "
-                    "give all of them the same store=, in PostgreSQL or Redis if they run on several machines; "
+                    "give all of them the same store=, not a copy, and PostgreSQL or Redis on several machines; "
                     "to change the store, stop all workers first"
                 )
             )

@@ -25,7 +25,7 @@ from tautolog.protocol.messages._base import ZERO_UUID
 from tautolog.worker.connections.admin import Admin
 from tautolog.worker.connections.cluster import KnownCluster, Topic
 from tautolog.worker.connections.epochs import OffsetAndEpoch
-from tautolog.worker.errors import WorkerError
+from tautolog.worker.errors import WorkerError, WrongStoreError
 from tautolog.worker.group.assigned import Assigned
 from tautolog.worker.group.commit_metadata import CommitFormat, is_of_worker, mark_of
 from tautolog.worker.group.leases import Leases, handover_of
@@ -267,14 +267,14 @@ class Opener:
     def _refuse_emptied_store(
         self, unknown: Mapping[TopicPartition, OffsetAndMetadata], topics: Mapping[str, Topic]
     ) -> None:
-        """Raise `WorkerError` if one of these commits proves that the store has had progress of its partition."""
+        """Raise `WrongStoreError` if one of these commits proves that the store has had progress of its partition."""
         lost = {
             partition: commit.offset
             for partition, commit in sorted(unknown.items())
             if commit.offset and self._needs_progress(partition) and self._is_own(commit, topics[partition.topic])
         }
         if lost:
-            raise WorkerError(emptied_store(self._group, lost, inbox=self._guarantee.in_store))
+            raise WrongStoreError(emptied_store(self._group, lost, inbox=self._guarantee.in_store))
 
     def _is_own(self, commit: OffsetAndMetadata, topic: Topic) -> bool:
         """Whether a worker like this one has made a commit, and in this cluster."""

@@ -8,10 +8,13 @@ and the same paths. Each member announces the id when it joins, and the leader c
 * It stops only on proof: the ids differ in a second rebalance, and both were read from the stores for that rebalance.
   An older id proves nothing, because a store that was emptied gets a new one.
 
-An SQLite file with the same id on two hosts may be a copy in an image, or one file on a shared volume. So such a member
-also announces whose reports it has seen in the file. Two members differ if each has seen its own, but not the other's.
+A copy of a store has its id: a database that was cloned for staging, or a file in an image. So each member also
+announces whose reports it has seen in the store. It writes its own report first, so of two members with one store, at
+least one sees the other. A newcomer has a copy if it has seen none of the reports that the group has seen. Reports
+expire, so only a copy from the last ten seconds passes for its original.
 
-A worker of 0.13 cannot be kept out, and keeps nobody out while it is the leader.
+A worker of 0.13 never reads the id again, and ignores verdicts. So it only gets no partition, and its id proves nothing
+if the other member has seen a report that may be its own. Under a leader of 0.13, each member finds its own verdict.
 """
 
 from __future__ import annotations
@@ -24,12 +27,14 @@ from collections.abc import Mapping
 from enum import Enum
 from typing import Any
 
-from tautolog.worker.store import Partition, Progress, Store, StoreError
+from tautolog.worker.store import Partition, Progress, Store, StoreError, WorkerStatus
 from tautolog.worker.store.retrying import RetryingStore
 
 ID = "id"
 """The name of the fact."""
 NUMBERS_OF_0_13 = Partition("store", 0)
+MAX_REPORTS = 8
+"""A member announces only the reports of the oldest workers, because Kafka keeps all announcements in one record."""
 
 Announcement = Mapping[str, Any]
 
@@ -48,13 +53,14 @@ class StoreIdentity:
         names: Each is an id, a space, and the host if the store is a file. It is empty until the store has responded.
         is_current: The last `read` has ended.
         worker: The name of this worker in its reports.
-        reports: For a file, the workers whose reports it had then.
+        reports: The workers whose reports the store had then, and whether each had partitions. It is None if the
+            worker needs no leases.
 
     """
 
-    def __init__(self, url: str, worker: str) -> None:
+    def __init__(self, url: str, worker: str, *, needs_leases: bool) -> None:
         self.worker = worker
-        self.reports: list[str] | None = None
+        self.reports: dict[str, bool] | None = {} if needs_leases else None
         self.names: list[str] = []
         self.is_current = False
         self._id = uuid.uuid4().hex
@@ -72,9 +78,18 @@ class StoreIdentity:
                 ids = [recorded, *await _numbers_for_0_13(store, int(recorded[:8], 16))]
                 self.names = [f"{name} {self._host}" for name in ids]
                 self._id = recorded
-            if self._host:
-                self.reports = [report.worker for report in await of_reports.workers()]
+            if self.reports is not None:
+                self.reports = await self._read_reports(of_reports)
             self.is_current = True
+
+    async def _read_reports(self, store: Store) -> dict[str, bool]:
+        reports = await store.workers()
+        if all(report.worker != self.worker for report in reports):
+            with contextlib.suppress(StoreError):  # the reports of the others may suffice
+                await store.report(WorkerStatus(self.worker))
+            reports = await store.workers()
+        oldest = sorted(reports, key=lambda report: -report.uptime)[:MAX_REPORTS]
+        return {report.worker: bool(report.lag) for report in oldest}
 
 
 async def _numbers_for_0_13(store: RetryingStore, number: int) -> list[str]:
@@ -103,25 +118,36 @@ def compare_stores(members: Mapping[str, Announcement]) -> dict[str, Verdict]:
         said = workers[member]
         if said.get("since") is not None:
             return 0, said["since"], member
-        if "since" not in said and _ids(said):  # of 0.13
+        if _is_of_0_13(said) and _ids(said):
             return 1, 0, member
         return 2, -max((votes[name] for name in _ids(said)), default=0), member
 
     first = min(workers, key=rank)
-    reference = workers[first]
-    verdicts = {}
-    for member, said in workers.items():
-        if member == first or not said.get("needs_leases"):
-            continue
-        if _ids(said).isdisjoint(_ids(reference)):
-            differs = True
-        elif _may_be_copies(said, reference):
-            differs = _sees(said, said) and _sees(reference, reference)
-        else:
-            continue
-        is_proved = differs and said["waits"] and said["is_current"] and reference.get("is_current", True)
-        verdicts[member] = Verdict.STOP if is_proved else Verdict.WAIT
-    return verdicts
+    names = {said["worker"] for said in workers.values() if "worker" in said}
+    verdicts = {member: _verdict(said, workers[first], names) for member, said in workers.items() if member != first}
+    return {member: verdict for member, verdict in verdicts.items() if verdict}
+
+
+def _verdict(said: Announcement, reference: Announcement, names: set[str]) -> Verdict | None:
+    """Compare a member with the one that has the group's store. `names` are those of all members later than 0.13."""
+    has_other_id = _ids(said).isdisjoint(_ids(reference))
+    if _is_of_0_13(said):
+        is_compared = reference.get("needs_leases") and reference["is_current"] and _ids(said)
+        return Verdict.WAIT if is_compared and has_other_id and not _sees_stranger(reference, names) else None
+    if not said["needs_leases"] or (_is_of_0_13(reference) and _sees_stranger(said, names)):
+        return None
+    if has_other_id:
+        differs = True
+    elif _may_have_copy(said, reference):
+        differs = bool(said["reports"] and reference["reports"])
+    else:
+        return None
+    is_proved = differs and said["waits"] and said["is_current"] and reference.get("is_current", True)
+    return Verdict.STOP if is_proved else Verdict.WAIT
+
+
+def _is_of_0_13(said: Announcement) -> bool:
+    return "since" not in said
 
 
 def _ids(said: Announcement) -> set[str]:
@@ -129,12 +155,14 @@ def _ids(said: Announcement) -> set[str]:
     return {name.partition(" ")[0] for name in said["store"] if " " in name}
 
 
-def _may_be_copies(said: Announcement, other: Announcement) -> bool:
-    """Whether two members have files with one id on different hosts, and nothing shows that these are one file."""
-    if said.get("reports") is None or other.get("reports") is None:
+def _may_have_copy(said: Announcement, reference: Announcement) -> bool:
+    """A member that the group has accepted is not in doubt again, because a failover makes a copy for a short time."""
+    if said["since"] is not None or said.get("reports") is None or reference.get("reports") is None:
         return False
-    return set(said["store"]).isdisjoint(other["store"]) and not _sees(said, other) and not _sees(other, said)
+    return set(said["reports"]).isdisjoint(reference["reports"])
 
 
-def _sees(said: Announcement, other: Announcement) -> bool:
-    return other["worker"] in said["reports"]
+def _sees_stranger(said: Announcement, names: set[str]) -> bool:
+    """Whether the store of a member has the report of a worker with partitions that has none of these names."""
+    reports = said.get("reports") or {}
+    return any(has_partitions and name not in names for name, has_partitions in reports.items())

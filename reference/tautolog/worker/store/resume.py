@@ -79,16 +79,21 @@ def start(
 
 
 def emptied_store(group: str, committed: Mapping[tuple[str, int], int], *, inbox: bool) -> str:
-    """Say why a worker stops whose store knows nothing of these partitions and their offsets, and how to go on."""
+    """Say why a worker stops whose store knows nothing of these partitions and their offsets, and how to go on.
+
+    >>> emptied_store("shop", {("a", 0): 4, ("a", 1): 5, ("b", 0): 6}, inbox=True).split("`")[1]
+    'tautolog group reset shop --topic a --topic b --to earliest'
+    """
     names = ", ".join(f"{topic}-{number}" for topic, number in committed)
     (topic, number), offset = next(iter(committed.items()))
-    reset = f"tautolog group reset {shlex.quote(group)} --topic {topic}"
-    accept = f"reset each partition to its committed offset, as in `{reset}:{number} --to {offset}`"
+    reset = f"tautolog group reset {shlex.quote(group)}"
+    topics = " ".join(dict.fromkeys(f"--topic {name}" for name, _ in committed))
+    accept = f"reset each partition to its committed offset, as in `{reset} --topic {topic}:{number} --to {offset}`"
     if inbox:
         return (
             f"the store has been emptied or replaced: it has no progress of {names}, so it lacks the effects of "
             "messages that the group has committed. Check store=, or restore a backup of the store. Otherwise stop all "
-            f"workers, and either rebuild: remove the effects that are left, and run `{reset} --to earliest`; "
+            f"workers, and either rebuild: remove the effects that are left, and run `{reset} {topics} --to earliest`; "
             f"or accept the loss: {accept}"
         )
     return (

@@ -6,6 +6,7 @@ a handler. A report in the same file would wait behind the handlers, and a busy 
 
 from __future__ import annotations
 
+import os
 import sqlite3
 import threading
 
@@ -25,7 +26,7 @@ class Reports:
         self._group = group
         self._lock = threading.Lock()
         self._connection = sqlite3.connect(
-            path if path == ":memory:" else f"{path}-workers",
+            path if path == ":memory:" else f"{os.path.realpath(path)}-workers",  # SQLite follows links, too
             timeout=busy_seconds,
             isolation_level=None,
             check_same_thread=False,
