@@ -418,7 +418,7 @@ class Jobs(PartScenario):
         case = self._cases[number]
         return bool(case.letters) or case.value in self._database.effects
 
-    async def _send_letter(self, message: Message, letter: DeadLetter) -> None:
+    async def _send_letter(self, message: Message, letter: DeadLetter, _in_pass: str) -> None:
         """Stand for `DeadLetters.send`."""
         number, case = message.offset, self._cases[message.offset]
         self.expect(f"the stored dead letter of message {number}", (await self._known()).dead.get(number), letter)
