@@ -56,8 +56,9 @@ addresses, the data directory, the node id and the roles, and `--brokers` sets t
 Unless they are set, `default.replication.factor` and `min.insync.replicas` rise above the listed 1
 [with the number of brokers](../how-to/run-a-broker.md#choose-the-number-of-replicas).
 
-As in Kafka, that command lists the two [throttles](cluster-operations.md#moves) `leader.replication.throttled.rate` and `follower.replication.throttled.rate`
-only while they are set. Tautolog also has configs of its own, for [automatic reassignments](cluster-operations.md#what-moves-by-itself),
+As in Kafka, that command lists the two [throttles](../how-to/grow-a-cluster.md#moves)
+`leader.replication.throttled.rate` and `follower.replication.throttled.rate` only while they are set. Tautolog also has
+configs of its own, for [automatic reassignments](../how-to/grow-a-cluster.md#what-moves-by-itself),
 [disks](full-and-stalled-disks.md#when-a-disk-does-not-work), [corrupt logs](../how-to/repair-a-damaged-log.md#when-a-broker-checks),
 [clocks](full-and-stalled-disks.md#clocks), [empty disks](../how-to/replace-a-disk.md#a-cluster-bootstrapped-twice),
 [elections](../explanation/replication.md#electing-a-leader-by-comparing-logs),

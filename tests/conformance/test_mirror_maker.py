@@ -1,7 +1,6 @@
 """MirrorMaker 2 runs between Tautolog and Apache Kafka, with the files of `docs/how-to/mirror-a-cluster.md`."""
 
 import os
-import re
 import subprocess
 import time
 from contextlib import ExitStack, closing, contextmanager
@@ -12,6 +11,7 @@ import pytest
 from kafka import KafkaAdminClient, KafkaConsumer, KafkaProducer, TopicPartition
 
 from conformance import runner
+from support import reader
 from support.forking import Served
 from support.served import TIMEOUT_S
 from tautolog.client.admin.groups import committed_offsets
@@ -61,9 +61,21 @@ def clusters(tmp_path):
             kafka.stop()
 
 
+def config_of_the_guide(name, folder):
+    """The guide shows `move.properties` whole, and `sites.properties` as a change of its copy."""
+    steps = reader.steps(GUIDE.read_text("utf-8"))
+    (original,) = (step.text for step in steps if "file" in step.marks)
+    path = folder / name
+    path.write_text(original, "utf-8")
+    for step in steps:
+        if step.marks.get("edit") == name:
+            reader.edit(path, step.text)
+    return path.read_text("utf-8")
+
+
 @contextmanager
 def mirror_maker(name, ours, kafka):
-    text = re.search(rf"<!-- file: {name} -->\n```properties\n(.*?)```", GUIDE.read_text("utf-8"), re.DOTALL)[1]
+    text = config_of_the_guide(name, kafka.folder)
     text = text.replace("127.0.0.1:9092", ours.bootstrap).replace("kafka.example.com:9092", kafka.bootstrap)
     (kafka.folder / name).write_text(text.replace("factor = 3", "factor = 1"), "utf-8")
     command = kafka.java("512m", "org.apache.kafka.connect.mirror.MirrorMaker", str(kafka.folder / name))
