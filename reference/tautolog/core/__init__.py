@@ -1,12 +1,13 @@
 """The deterministic broker. It gets its clock, its random numbers and its storage as arguments, and uses no sockets.
 
-These are all modules that remove or overwrite stored data; a test fails if one is missing. `docs/reference/removals.md` says when the
-removals that an operator meets happen, and this list says it for the others.
+These are all modules that remove or overwrite stored data; a test fails if one is missing.
+`docs/reference/losses.md` says when the usual removals happen, and this list says it for the others.
 
 At your command:
 
 * delete records: `core/partition/partition.py`
-* delete a topic: `core/partition/losses/former_replicas.py`, `core/partition/storage/folders.py`
+* delete a topic, unless the broker misses `MOST_DELETED_TOPICS` later deletions, and so sets the directories aside:
+  `core/partition/losses/former_replicas.py`, `core/partition/storage/folders.py`
 * reassign a replica: `core/partition/losses/former_replicas.py`, `core/repair/confirming.py`
 * set `log.damage.discard`: `core/repair/repairs.py`
 * run `cluster set-aside` with `--save` or `--discard`: `core/partition/losses/set_aside_store.py`
@@ -16,7 +17,8 @@ At your command:
 Retention and compaction:
 
 * the controller's confirmation: `core/partition/storage/permits.py`, `core/confirmed_metadata.py`
-* old segments: `core/partition/storage/maintenance.py`, `core/log/retention/start_offset.py`
+* old segments, of which a follower applies only `retention.bytes` by itself:
+  `core/partition/storage/maintenance.py`, `core/log/retention/start_offset.py`
 * a follower's log that ends before its leader's start, or whose epochs prove that it has deleted other records than
   the leader's, once `TruncationGuard` agrees: `core/partition/follower/restarts.py`,
   `core/log/truncation/restart.py`
@@ -53,7 +55,8 @@ After a failure:
 
 Tiered storage:
 
-* local segments: `core/remote/tiering.py`, `core/remote/evidence.py`, `core/remote/ages.py`
+* local segments whose objects the broker has seen, beyond the local retention or if the disk is low on space:
+  `core/remote/tiering.py`, `core/remote/evidence.py`, `core/remote/ages.py`
 * local records up to the end of a corrupt range: `core/repair/repairs.py`
 * a local log that is behind the store, or differs from it: `core/remote/restarting.py`
 * objects: `core/remote/deletions.py`, `core/remote/leading.py`, `net/stores/cloud.py`, `net/stores/directory.py`
