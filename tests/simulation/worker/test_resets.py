@@ -19,6 +19,7 @@ pytestmark = pytest.mark.slow
 
 PARTITIONS = [TopicPartition("payments", number) for number in range(2)]
 LETTERS = [TopicPartition("payments.dead", number) for number in range(2)]
+DUE = [("tautolog.deliver_at", b"1700000000000")]
 KAFKA = {"heartbeat_interval_ms": 500}
 
 
@@ -37,7 +38,9 @@ class Bank:
         headers = [("tautolog.id", name.encode()), *headers] if has_id else list(headers)
         await self.producer.send_and_wait("payments", name.encode(), partition=partition, headers=headers)
 
-    async def drain(self, failure_rate=0.0, workers=1, **options):
+    async def drain(self, failure_rate=0.0, workers=1, due_seconds=4, **options):
+        """With too few `due_seconds`, delayed messages stay in their wait topic or their due topic."""
+
         def worker():
             async def book(payment):
                 if random.random() < failure_rate:
@@ -55,9 +58,8 @@ class Bank:
 
         ends = await self.operator.end_offsets(PARTITIONS)
         async with running(*(worker() for _ in range(workers))):
-            await asyncio.sleep(4 if options else 0)
             await until(is_drained)
-            await asyncio.sleep(4 if options else 0)
+            await asyncio.sleep(due_seconds if options else 0)
 
     async def reset(self, offsets, *, undo=True):
         for place in await self.redis.hkeys("entries") if undo else ():
@@ -94,15 +96,20 @@ async def with_bank(world, scenario):
         await scenario(Bank(cluster, url, producer, operator, redis))
 
 
-@simulated(seeds=seeds(2, 60), faults=())
-async def test_each_message_has_one_effect_after_any_resets_and_redrives(world):
+@pytest.mark.parametrize("is_delayed", [False, True])
+@simulated(seeds=seeds(2, 30), faults=())
+async def test_each_message_has_one_effect_after_any_resets_and_redrives(world, is_delayed):
+    options, headers = ({"delayed": True}, DUE) if is_delayed else ({}, ())
+
     async def scenario(bank):
         for turn in range(5):
             for number in range(2):
-                await bank.send(f"plain {turn} {number}", number, has_id=False)
+                await bank.send(f"plain {turn} {number}", number, has_id=False, headers=headers)
             for _ in range(5):
-                await bank.send(f"sent {random.randrange(3 * turn + 3)}", random.randrange(2))
-            await bank.drain(failure_rate=0.4, workers=random.randint(1, 2))
+                await bank.send(f"sent {random.randrange(3 * turn + 3)}", random.randrange(2), headers=headers)
+            await bank.drain(
+                failure_rate=0.4, workers=random.randint(1, 2), due_seconds=random.choice([0, 4]), **options
+            )
             assert max((await bank.effects()).values(), default=0) <= 1
             await bank.redrive(share=0.5)
             committed = {name: await bank.operator.committed(name) for name in PARTITIONS}
@@ -111,9 +118,9 @@ async def test_each_message_has_one_effect_after_any_resets_and_redrives(world):
             else:
                 chosen = random.sample(PARTITIONS, random.randint(1, 2))
                 await bank.reset({name: random.randint(0, committed[name]) for name in chosen})
-        await bank.drain()
+        await bank.drain(**options)
         await bank.redrive(share=1)
-        await bank.drain()
+        await bank.drain(**options)
         assert await bank.effects() == dict.fromkeys(bank.names, 1)
 
     await with_bank(world, scenario)
@@ -155,10 +162,25 @@ async def test_copy_that_a_reset_has_passed_over_is_still_a_copy(world):
 async def test_delayed_message_runs_again_after_a_reset(world):
     async def scenario(bank):
         for number, name in enumerate("ab"):
-            await bank.send(name, number, has_id=False, headers=[("tautolog.deliver_at", b"1700000000000")])
+            await bank.send(name, number, has_id=False, headers=DUE)
         await bank.drain(delayed=True)
         await bank.reset({PARTITIONS[0]: 0}, undo=False)
         await bank.drain(delayed=True)
         assert await bank.redis.hgetall("calls") == {"a": "2", "b": "1"}
+
+    await with_bank(world, scenario)
+
+
+@pytest.mark.quick
+@simulated(seeds=1, faults=())
+async def test_reset_between_two_delayed_copies_keeps_the_effect_of_the_first(world):
+    async def scenario(bank):
+        for name in "aba":
+            await bank.send(name, 0, headers=DUE)
+        await bank.send("c", 1)
+        for _ in range(3):
+            await bank.drain(delayed=True)
+            assert await bank.effects() == dict.fromkeys("abc", 1)
+            await bank.reset({PARTITIONS[0]: 1})
 
     await with_bank(world, scenario)

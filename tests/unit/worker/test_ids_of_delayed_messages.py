@@ -13,7 +13,9 @@ from tautolog.worker.store.memory import MemoryStore
 from tautolog.worker.store.passes import NO_PASSES
 from tautolog.worker.store.retrying import RetryingStore
 
-PARTITION = SimpleNamespace(held={"orders:0": 1}, subscription=SimpleNamespace(id=None), passes=NO_PASSES)
+PARTITION = SimpleNamespace(
+    held={"orders:0": 1}, subscription=SimpleNamespace(id=None), passes=NO_PASSES, is_exact=True
+)
 
 
 @pytest.mark.parametrize("method", [Ids.run, Ids.run_claiming])

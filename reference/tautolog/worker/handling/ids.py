@@ -38,7 +38,7 @@ from tautolog.worker.handling.dead_letters import (
     fingerprint,
     reason,
 )
-from tautolog.worker.handling.repeats import PassKeys, is_repeated, pass_keys
+from tautolog.worker.handling.repeats import PassKeys, is_repeated, marks_of_effect, pass_keys
 from tautolog.worker.message import Message, fetched_timestamp, id_from_user
 from tautolog.worker.store.base import KEEP_IDS_SECONDS, IdsTaken
 from tautolog.worker.store.retrying import RetryingStore
@@ -72,6 +72,12 @@ class Identity(NamedTuple):
     keys: list[str]
     timestamped: TimestampKeys | tuple[()] = ()
     in_passes: PassKeys | None = None
+    marks: Sequence[str] = ()
+
+    @property
+    def is_concerned_by_reset(self) -> bool:
+        """Whether other keys than those that it saves decide about the message."""
+        return bool(self.in_passes and (self.in_passes.counting or self.in_passes.if_marked))
 
     def is_among(self, finished: set[str]) -> bool:
         """Whether these ids and keys include those of a copy of the message."""
@@ -152,9 +158,7 @@ class Ids:
         while busy := self._try_to_reserve(keys):
             await busy.wait()
         try:
-            if repeated := [
-                identity for identity in found.values() if identity.in_passes and identity.in_passes.counting
-            ]:
+            if repeated := [identity for identity in found.values() if identity.is_concerned_by_reset]:
                 seen = await self._store.seen(_all_keys(repeated), join=self._joins(keys))
             while True:
                 try:
@@ -220,6 +224,7 @@ def _all_keys(identities: Iterable[Identity]) -> list[str]:
         keys += identity.keys
         keys += identity.ids
         keys += identity.timestamped
+        keys += identity.marks
         if identity.in_passes:
             keys += identity.in_passes.wanted
     return keys
@@ -233,7 +238,7 @@ def _unfinished(
         if one := found.get(message):
             if one.is_among(seen):
                 continue
-            for key in (*one.keys, *one.timestamped):
+            for key in (*one.keys, *one.timestamped, *one.marks):
                 if key not in seen:
                     seen.add(key)
                     new.append(key)
@@ -274,6 +279,8 @@ def identify(partition: Assigned, messages: Sequence[Message]) -> dict[Message, 
         if one.keys:
             if partition.passes.newest and id_from_user(message) is None:
                 one = one._replace(in_passes=pass_keys(partition, message, one.keys[0]))
+            if message.origin and id_from_user(message) is None:
+                one = one._replace(marks=marks_of_effect(partition, message, one.keys[0]))
             found[message] = one
     return found
 

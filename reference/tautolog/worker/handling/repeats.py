@@ -9,7 +9,9 @@
 With "inbox", a partial reset must not double an effect that has stayed. The store knows where an id has had *no*
 effect, which is rare and so costs little: it gets a *mark* for each record that is skipped or becomes a dead letter.
 When a partial reset takes such a record back, a skipped one is skipped again, and a failed one keeps its earlier pass.
-A delayed message needs no mark, because all its copies have one offset.
+
+A delayed record can be finished while it still waits, and it can come due twice. So for it the store knows instead
+where an id *has* had an effect (`marks_of_effect`). A partial reset takes it back only if it has that mark.
 
 Two rare records keep a wrong mark. If Redis has executed only some commands of a handler, the record counts as failed,
 but its id is saved, so only a reset of all partitions to their start repeats it. And a duplicate that expires or cannot
@@ -22,7 +24,8 @@ read two copies with the reset between them.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
+from itertools import pairwise
 from typing import NamedTuple
 
 from tautolog.worker.group.assigned import Assigned
@@ -38,28 +41,29 @@ class PassKeys(NamedTuple):
     Attributes:
         newest: The key with the newest pass, which is saved with the effect.
         counting: The keys that prove an effect, or None if the plain ones do.
-        skipped, failed: The marks that the record may have from before a partial reset.
-        counting_if_failed: In the place of `counting`, with the second mark.
+        skipped: The mark of a record that was skipped before a partial reset.
+        if_marked: Other marks, each with what counts in the place of `counting`. The first known one decides.
 
     """
 
     newest: str
     counting: list[str] | None
     skipped: str | None = None
-    failed: str | None = None
-    counting_if_failed: list[str] | None = None
+    if_marked: Sequence[tuple[str, list[str] | None]] = ()
 
     @property
     def wanted(self) -> list[str]:
         """All that must be looked up."""
-        marks = filter(None, (self.skipped, self.failed))
-        return [self.newest, *(self.counting or ()), *marks, *(self.counting_if_failed or ())]
+        keys = [self.newest, self.skipped, *(self.counting or ())]
+        for mark, counting in self.if_marked:
+            keys += mark, *(counting or ())
+        return list(dict.fromkeys(filter(None, keys)))
 
     def is_copy(self, known: set[str], *, is_known_plainly: bool) -> bool:
         """Whether the handler must not get the message, if the store knows these keys."""
         if self.skipped in known:
             return True
-        counting = self.counting_if_failed if self.failed in known else self.counting
+        counting = next((counting for mark, counting in self.if_marked if mark in known), self.counting)
         return is_known_plainly if counting is None else not known.isdisjoint(counting)
 
 
@@ -78,11 +82,21 @@ def pass_keys(partition: Assigned, message: Message, key: str) -> PassKeys | Non
         return None
 
     newest = f"{key} in {passes.name(passes.newest)}"
-    if history.previous is None or message.origin:
+    if periods := _periods(partition, message):
+        undone = [(_effect(key, partition, message, before), since(number)) for before, number in pairwise(periods)]
+        if_marked = [*reversed(undone), (_has_marks(key), since(periods[0]))] if undone else []
+        return PassKeys(newest, since(history.current), if_marked=if_marked)
+    if history.previous is None:
         return PassKeys(newest, since(history.current))
     skipped = _mark(SKIPPED, partition, message, history.previous)
     failed = _mark(FAILED, partition, message, history.previous)
-    return PassKeys(newest, since(history.current), skipped, failed, since(history.previous))
+    return PassKeys(newest, since(history.current), skipped, [(failed, since(history.previous))])
+
+
+def marks_of_effect(partition: Assigned, message: Message, key: str) -> list[str]:
+    """What is saved with the effect of a message that has this automatic key."""
+    periods = _periods(partition, message)
+    return [_effect(key, partition, message, periods[-1]), _has_marks(key)] if periods else []
 
 
 def is_repeated(partition: Assigned, message: Message) -> bool:
@@ -95,8 +109,10 @@ def is_repeated(partition: Assigned, message: Message) -> bool:
 
 def pass_for_letter(partition: Assigned, message: Message) -> str:
     """The name of the pass from which on the message has had no effect, or the empty text."""
-    history = partition.passes.history(message.partition, message.original_offset)
-    return partition.passes.name(max(history.current, _pass_of_letter(partition, message)))
+    number = partition.passes.history(message.partition, message.original_offset).current
+    if partition.passes.is_recent and (periods := _periods(partition, message)):
+        number = periods[-1]
+    return partition.passes.name(max(number, _pass_of_letter(partition, message)))
 
 
 def mark_without_effect(why: str, partition: Assigned, messages: Iterable[Message]) -> None:
@@ -105,6 +121,22 @@ def mark_without_effect(why: str, partition: Assigned, messages: Iterable[Messag
         if partition.is_exact and not message.origin and id_from_user(message) is None:
             history = partition.passes.history(message.partition, message.offset)
             partition.unsaved.ids.append(_mark(why, partition, message, history.current))
+
+
+def _periods(partition: Assigned, message: Message) -> list[int]:
+    """Empty unless the message is delayed, and the store commits its effect."""
+    if partition.is_exact and message.origin:
+        return partition.passes.periods(message.partition, message.original_offset)
+    return []
+
+
+def _effect(key: str, partition: Assigned, message: Message, number: int) -> str:
+    return f"{key} by {message.place} in {partition.passes.name(number)}"
+
+
+def _has_marks(key: str) -> str:
+    """Without this key, a missing mark proves nothing, because a worker of 0.13 saves none."""
+    return f"{key} marked"
 
 
 def _pass_of_letter(partition: Assigned, message: Message) -> int:

@@ -115,5 +115,20 @@ class Passes:
             is_passed_over = False
         return history
 
+    def periods(self, partition: int, offset: int) -> list[int]:
+        """The last pass that has undone all effects of this record, or 0, and each later one that has reached it.
+
+        Unlike `history`, this needs no finished offsets, which do not say whether a delayed message has run.
+        """
+        periods = [0]
+        for number, begun in enumerate(self._passes, 1):
+            reset = begun.resets.get(partition)
+            if reset is None or offset < reset.offset:
+                continue
+            if not reset.is_partial and contains(reset.finished, offset):
+                periods.clear()
+            periods.append(number)
+        return periods
+
 
 NO_PASSES = Passes()
