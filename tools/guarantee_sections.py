@@ -185,8 +185,8 @@ PARTS: dict[str, dict[str, Section]] = {
             "A worker has one effect for each record only with [the right setting](../how-to/choose-a-guarantee.md).",
             ("delivery.effect_at_most_once", "delivery.dead_letter_xor_effect", "delivery-resets.effect_once"),
             exceptions=(
-                f"{LATE_REQUEST} Tautolog's worker is safe from that flaw, but it [remembers ids](handlers.md#ids) "
-                f"only for two weeks. {REUSED_OFFSETS} {STORE_FAILOVER}"
+                f"{LATE_REQUEST} Tautolog's worker is safe from that flaw, but it remembers ids only for "
+                f"[a limited time](handlers.md#ids). {REUSED_OFFSETS} {STORE_FAILOVER}"
             ),
         ),
         "excess-duplicates": Section(),

@@ -3,6 +3,7 @@
 pytest-django creates its database in memory, and tells only the test's copy of Django. A host has its own Django, which would open the
 database of the project's settings: the test would not see its rows. So each seed begins with a file that has the content of the test
 database, with the rows of the fixtures, and Django connects to this file in the test and in all hosts.
+So the test really commits, as with `transaction=True`.
 """
 
 from __future__ import annotations

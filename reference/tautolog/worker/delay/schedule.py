@@ -3,6 +3,9 @@
 Level `n` keeps each message for `2 ** (n - 1)` ticks. So messages leave a level in the order in which they came, and only its first
 message must be watched. A message takes the longest level that does not pass its time: one hop for each set bit of its delay.
 Messages with the same time leave their last levels in the same tick, whatever their paths were, so they can be sorted there.
+
+Only the workers' clocks matter. A wrong one makes a message late by at most its error, and early only if both the
+moving and the handling worker are ahead.
 """
 
 from __future__ import annotations

@@ -2,6 +2,8 @@
 
 All work that decides whether a record is sent happens in the call, and none in the `await`. So a plain function can send, and a
 forgotten `await` loses nothing. `docs/how-to/send-from-a-worker.md` describes the guarantees.
+
+Outside of handlers, `run` and `asyncio.run` wait for the records that nobody awaits, and may then write one twice.
 """
 
 from __future__ import annotations

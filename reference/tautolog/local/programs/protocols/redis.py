@@ -4,6 +4,8 @@ Redis executes the commands of one read without a pause, so all writes among the
 of each write, the server gets an unknown command. That fails at the same step as a write on a replica, and so it also aborts a MULTI.
 
 Nothing is refused beside a command whose effect is unknown, such as a script, because a replica might have refused that too.
+
+The errors end on the same connection, so the test misses a client that stays with a demoted server.
 """
 
 from __future__ import annotations

@@ -2,6 +2,9 @@
 
 The application and its libraries are imported afresh. The code of the tests, the libraries that `libraries` lists, and the modules that
 the test shares are *common*: they are imported once, and belong to all processes.
+
+What a program adds to a list, a dict or a class of a common module usually survives its kill. `__subclasses__()` of a
+common class also returns the classes from before a restart.
 """
 
 from __future__ import annotations

@@ -8,6 +8,7 @@ transactions, such as an ORM, can run. Two of its transactions cannot overlap, b
 both. So a pool gets a second object from `borrow`, and only this one works until it is closed.
 
 The setting `tautolog.sent` has the number for the `Journal` of the attempt, because a rollback restores a setting, too.
+Within `pipeline()`, a `ROLLBACK TO` in SQL undoes no records, so a handler must use `transaction()` there.
 """
 
 from __future__ import annotations

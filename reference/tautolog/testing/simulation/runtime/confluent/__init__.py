@@ -29,6 +29,7 @@ These differences remain, so the sequences leave them out:
 
 | situation | real library | simulator |
 |---|---|---|
+| `throttle_cb` | is called when a broker throttles the client | is never called |
 | the text of an error | has details | is shorter; the code and the flags are the same |
 | a subscribed topic is missing | may wait for `topic.metadata.refresh.interval.ms` | looks for it every second |
 | an unclean election | compares leader epochs | only notices an offset that is out of range |
