@@ -170,8 +170,9 @@ def test_acls_are_reported_one_by_one(served, alter, verb, key, part):
 
 
 def test_user_loses_its_second_password_although_the_first_removal_is_unknown(served, alter):
-    run(served, "user add leaving", stdin=b"secret\n")
-    wait_for(lambda: run(served, "user list").stdout.count("SCRAM") == 2)
+    for user in ("staying", "leaving"):  # the deletion of the last user begins with another request
+        run(served, f"user add {user}", stdin=b"secret\n")
+    wait_for(lambda: run(served, "user list").stdout.count("SCRAM") == 4)
     alter(api_keys.ALTER_USER_SCRAM_CREDENTIALS, lose_first())
     text = run(served, "user delete leaving", 1).stderr
     assert (UNKNOWN in text, "was removed" in text) == (True, True)

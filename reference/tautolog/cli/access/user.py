@@ -41,8 +41,15 @@ def add(name: str, *, cluster: Cluster, mechanism: str | None, iterations: int) 
         raise Usage(f"{name!r} is not a valid user name: use printable characters")
     password = read_password()
     with connect(cluster, CHANGE_MS) as link:
+        inherited = users.inherited_acls(cluster, name)  # afterwards the own password may have changed
         existed = users.set_password(link, name, password, [mechanism] if mechanism else scram.BY_NAME, iterations)
-    printing.line(f"changed the password of user {name}" if existed else f"added user {name}")
+    if existed:
+        printing.line(f"changed the password of user {name}")
+    elif inherited:
+        printing.line(f"added user {name}, who gets the ACLs that name it already:")
+        printing.show(acls.COLUMNS, acls.rows(inherited))
+    else:
+        printing.line(f"added user {name}")
 
 
 @user.command("list")

@@ -16,6 +16,7 @@ from tautolog.client.outcomes import Outcomes
 from tautolog.client.protocol import Api
 from tautolog.core.metadata.acls import WILDCARD, Acl
 from tautolog.protocol import scram
+from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages import api_keys
 from tautolog.protocol.messages.alter_user_scram_credentials import (
     AlterUserScramCredentialsRequest,
@@ -58,12 +59,27 @@ def set_password(link: Link, name: str, password: bytes, wanted: Collection[str]
 
 def delete(link: Link, name: str) -> None:
     """Delete a user with all its mechanisms."""
-    mechanisms = by_name(link).get(name)
+    users = by_name(link)
+    mechanisms = list(users.get(name, ()))
     if not mechanisms:
         raise Failed(f"user {name} does not exist on {link.cluster}")
-    # The cluster may refuse to delete its last credential, and this one must then still work.
-    in_use = link.cluster.security.mechanism if link.cluster.security else None
-    _remove(link, name, sorted(mechanisms, key=lambda mechanism: mechanism == in_use))
+    if len(users) == 1 and len(mechanisms) > 1:
+        # Tautolog may refuse to delete its last user, who must then keep all passwords. It says so for a request with
+        # all of them. Otherwise it responds as Kafka does: a request can change a user only once.
+        deletions = [ScramCredentialDeletion(name, scram.BY_NAME[mechanism].number) for mechanism in mechanisms]
+        response = link.ask(FIRST, ALTER_USERS, AlterUserScramCredentialsRequest(deletions, []))
+        if all(result.error_code != ErrorCode.DUPLICATE_RESOURCE for result in response.results):
+            link.cluster.check(f"the deletion of user {name}", response.results[0])
+            return
+    _remove(link, name, mechanisms)
+
+
+def inherited_acls(cluster: Cluster, name: str) -> list[Acl]:
+    """Return the allow ACLs of a name, as far as they can be read. Other tools leave them when they delete a user."""
+    try:
+        return acls.matching(cluster, [acls.granted_to(name)])
+    except Failed:
+        return []
 
 
 def delete_with_acls(cluster: Cluster, name: str) -> list[Acl]:

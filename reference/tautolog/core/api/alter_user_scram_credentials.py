@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from tautolog.core.controller.creation import MAX_RECORDS, TOO_MANY_RECORDS, Refusal
 from tautolog.core.controller.user_changes import Change, refuse_opening, user_record
+from tautolog.core.metadata.records import RemoveUserScramCredentialRecord
 from tautolog.core.runtime.node import Peer, Request
 from tautolog.core.services import Services
 from tautolog.protocol.errors import ErrorCode
@@ -28,9 +29,10 @@ def handle(broker: Services, peer: Peer, request: Request) -> None:  # noqa: ARG
     for change in changes:
         by_user.setdefault(change.name, []).append(change)
     too_many = TOO_MANY_RECORDS if len(by_user) > MAX_RECORDS else None
-    outcomes = {
-        name: too_many or user_record(controller.image, controller.config, own) for name, own in by_user.items()
-    }
+    # This goes before DUPLICATE_RESOURCE, so a client can learn it before it has deleted the first of two credentials.
+    removals = [RemoveUserScramCredentialRecord(deletion.name, deletion.mechanism) for deletion in body.deletions]
+    refusal = too_many or (None if body.upsertions else refuse_opening(controller.image, controller.config, removals))
+    outcomes = {name: refusal or user_record(controller.image, controller.config, own) for name, own in by_user.items()}
     records = [record for record in outcomes.values() if not isinstance(record, Refusal)]
     failure = refuse_opening(controller.image, controller.config, records) or controller.write(records)
     results = []

@@ -61,7 +61,10 @@ def user_record(image: Image, config: BrokerConfig, changes: Sequence[Change]) -
 def refuse_opening(image: Image, config: BrokerConfig, records: Sequence[MetadataRecord]) -> Refusal | None:
     """Return the refusal if these records of one request delete all users, and that would open a listener."""
     removals = [record for record in records if isinstance(record, RemoveUserScramCredentialRecord)]
-    if not removals or len(removals) < len(records) or len(removals) < sum(map(len, image.users.values())):
+    if not image.users or len(removals) < len(records):
+        return None
+    removed = {(record.name, record.mechanism) for record in removals}
+    if any((name, mechanism) not in removed for name, mechanisms in image.users.items() for mechanism in mechanisms):
         return None
     for broker in image.brokers.values():
         for endpoint in broker.endpoints:

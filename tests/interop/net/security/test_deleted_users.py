@@ -85,7 +85,9 @@ def test_deletion_takes_the_allow_acls_and_opens_no_topic(tmp_path, is_open):
         assert "run this as another user" in run(address, "user delete reports", 1, "reports")
         assert "deleted user reports and 2 ACLs" in run(address, "user delete reports")
         run(address, "user delete migrated --keep-acls")
-        run(address, "user add reports")
+        assert run(address, "user add reports") == "added user reports\n"
+        assert "ACLs that name it already:\nUser:migrated\tAllow\tRead" in run(address, "user add migrated")
+        assert "ACLs" not in run(address, "user add migrated")
         assert "salaries" not in run(address, "topic list", user="reports")
         left = {(acl["principal"], acl["permission"]) for acl in json.loads(run(address, "acl list --json"))}
         assert left - {("Deleted:reports", "Deny")} == {("User:reports", "Deny"), ("User:migrated", "Allow")}
@@ -97,7 +99,9 @@ def test_last_user_stays_if_a_listener_would_open(tmp_path):
         address = f"127.0.0.1:{served.ports['SASL_PLAINTEXT']}"
         with served.admin() as admin:
             assert "would accept anonymous clients" in run(address, "user delete admin", 1)
-            run(address, "user list")
+            (listed,) = json.loads(run(address, "user list --json"))
+            assert sorted(listed["iterations"]) == ["SCRAM-SHA-256", "SCRAM-SHA-512"]
+            assert alter_users(admin, ("admin", 1)) == [["admin", 0]]
             alter_users(admin, upsertion("bob"))
             refused = [[user, ErrorCode.POLICY_VIOLATION] for user in ("admin", "bob")]
             assert alter_users(admin, ("admin", 2), ("bob", 1)) == refused
