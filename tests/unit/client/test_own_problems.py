@@ -7,6 +7,7 @@ from tautolog.client import health
 from tautolog.client.reading import own_problems
 from tautolog.core.runtime.problems import CONFIG, OwnProblem
 from tautolog.net.monitor import health as node_health
+from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages.describe_configs import DescribeConfigsRequest, DescribeConfigsResource
 
 
@@ -49,6 +50,15 @@ def test_many_problems_fit_into_an_answer_and_hide_no_kind(world):
 def test_unreadable_report_is_not_healthy(value):
     (problem,) = health.of_reported(own_problems.parse(2, value))
     assert (problem.kind, problem.severity) == ("not-checked", health.Severity.UNKNOWN)
+
+
+def test_broker_that_alone_refuses_the_user_is_not_healthy(world):
+    request = DescribeConfigsRequest([DescribeConfigsResource(4, "2", [CONFIG])])
+    allowed, refused = world.ask(2, request, 4), world.ask(2, request, 4)
+    refused.results[0].error_code = ErrorCode.CLUSTER_AUTHORIZATION_FAILED
+    (problem,) = health.of_reported(own_problems.of({1: refused, 2: allowed, 3: None}))
+    assert (problem.kind, problem.severity, problem.nodes) == ("not-checked", health.Severity.UNKNOWN, (1,))
+    assert own_problems.of({1: refused, 2: refused, 3: None}) == [], "Apache Kafka refuses a user for monitoring"
 
 
 def test_unknown_severity_of_a_newer_broker_is_an_error():

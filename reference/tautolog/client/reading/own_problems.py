@@ -15,6 +15,7 @@ from tautolog.client.link import Link
 from tautolog.client.reading.partitions import View
 from tautolog.common.text import escaped
 from tautolog.core.runtime import problems
+from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages.describe_configs import (
     DescribeConfigsRequest,
     DescribeConfigsResource,
@@ -69,13 +70,31 @@ def ask(link: Link, view: View) -> dict[int, DescribeConfigsResponse | None]:
 
 def of(answers: dict[int, DescribeConfigsResponse | None]) -> list[Reported]:
     """Return the problems in the answers."""
-    return [
+    reported = [
         problem
         for node_id, answer in answers.items()
         for result in (answer.results if answer else ())
         for config in result.configs
         if config.name == problems.CONFIG and config.value
         for problem in parse(node_id, config.value)
+    ]
+    return reported + _of_refusals(answers)
+
+
+def _of_refusals(answers: dict[int, DescribeConfigsResponse | None]) -> list[Reported]:
+    """A broker that refuses a user whom another one accepts has other configs, and hides its problems.
+
+    If all refuse, it may be Apache Kafka, which wants DescribeConfigs. The check of the voters reports that user.
+    """
+    codes = {node_id: result.error_code for node_id, answer in answers.items() if answer for result in answer.results}
+    if ErrorCode.NONE not in codes.values():
+        return []
+    text = "was not checked, because it does not authorize this user, although another broker does"
+    advice = "give all nodes the same authorizer.class.name and super.users"
+    return [
+        Reported(node_id, "unknown", "not-checked", text, advice, ())
+        for node_id, code in codes.items()
+        if code == ErrorCode.CLUSTER_AUTHORIZATION_FAILED
     ]
 
 
