@@ -48,6 +48,7 @@ _SAME_AS_UNSET: Final = {
     "connections.max.idle.ms": {"0", "-1"},
     "delivery.timeout.ms": {"0"},
     "enable.ssl.certificate.verification": {"true"},
+    "https.ca.location": {"probe"},
     "sasl.oauthbearer.method": {"default", "oidc"},
     "ssl.check.hostname": {"true"},
     "ssl.truststore.location": {"probe"},

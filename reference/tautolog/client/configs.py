@@ -18,10 +18,11 @@ from tautolog.common.oauth import OAuthToken
 from tautolog.core.configs import definitions, support
 from tautolog.net.security.client import ClientSecurity
 from tautolog.net.security.settings import OAUTHBEARER, SettingsError, jaas_options
+from tautolog.net.security.tls import PROVIDER_CAS
 from tautolog.net.security.token_source import EXTENSIONS, TOKEN_FUNCTION, URLENCODE, TokenSource
 from tautolog.protocol import scram
 
-SECURITY: Final = ("security.", "ssl.", "sasl.", "enable.ssl.")
+SECURITY: Final = ("security.", "ssl.", "sasl.", "enable.ssl.", "https.ca.")
 _OF_CLIENTS: Final = (
     "security.protocol",
     "sasl.mechanism",
@@ -30,6 +31,7 @@ _OF_CLIENTS: Final = (
     TOKEN_FUNCTION,
     EXTENSIONS,
     URLENCODE,
+    *PROVIDER_CAS,
 )
 """The security configs that a broker does not have."""
 _KAFKAS_CLASSES: Final = frozenset(

@@ -69,6 +69,13 @@ def test_command_trusts_the_ca_of_the_jaas_config_and_encodes_the_secret_on_requ
     assert (get_token(provider, more), provider.login) == ("token", login)
 
 
+def test_command_trusts_the_ca_of_librdkafkas_configs(provider):
+    login = {"sasl.jaas.config": 'M required clientId="shop" clientSecret="secret";'}
+    assert get_token(provider, login | {"https.ca.location": str(provider.ca)}) == "token"
+    assert get_token(provider, login | {"https.ca.pem": provider.ca.read_text()}) == "token"
+    assert get_token(provider, {"https.ca.location": "probe"}) == "token"
+
+
 def test_broker_trusts_the_ca_of_the_jaas_config(provider, tmp_path):
     issuer = Issuer(tmp_path)
     provider.response = json.loads(Path(issuer["keys"]).read_text())
@@ -88,6 +95,8 @@ def test_registry_has_the_rules_of_a_kafka_connection(provider, monkeypatch):
         ({"sasl.jaas.config": ""}, "certificate is refused.*for a private CA, add ssl.truststore.location"),
         ({"sasl.jaas.config": 'M required ssl.trust="x";'}, "unknown option ssl.trust:"),
         ({"sasl.jaas.config": 'M required ssl.cipher.suites="x";'}, "in sasl.jaas.config, ssl.cipher.suites"),
+        ({"https.ca.locaton": "ca.crt"}, "no config with this name"),
+        ({"sasl.jaas.config": "", "https.ca.location": "missing.crt"}, "in https.ca.location, .*No such file"),
         ({"sasl.mechanism": "PLAIN"}, "works only for OAUTHBEARER"),
         ({URLENCODE: "perhaps"}, "choose true or false"),
         ({HANDLER: "com.x.Own"}, "cannot run Java classes"),

@@ -27,6 +27,8 @@ _BLOCK: Final = re.compile(
     r"-----BEGIN ([A-Z ]+)-----(?:\s*Proc-Type: ?4,ENCRYPTED\s+DEK-Info: ?([\w-]+,\w+))?([^-]+)-----END \1-----"
 )
 """A key in OpenSSL's traditional format names its encryption in two headers."""
+PROVIDER_CAS: Final = {"https.ca.location": "ssl.truststore.location", "https.ca.pem": "ssl.truststore.certificates"}
+"""The configs of librdkafka for the CA of an identity provider, with their names as options of `sasl.jaas.config`."""
 
 
 def server_context(settings: Settings) -> ssl.SSLContext:
@@ -63,11 +65,16 @@ def provider_options(settings: Settings, url: str) -> Settings:
     for name in options:
         if name not in definitions.broker():
             raise SettingsError(f"sasl.jaas.config has the unknown option {name}: correct or remove it")
+    sources = ["sasl.jaas.config"] if options else []
+    for name, option in PROVIDER_CAS.items():
+        if settings.get(name):
+            options[option] = settings[name]
+            sources.append(name)
     if options:
         try:
             client_context(options)
         except SettingsError as error:
-            raise SettingsError(f"in sasl.jaas.config, {error}") from None
+            raise SettingsError(f"in {' or '.join(sources)}, {error}") from None
     return options
 
 
