@@ -303,6 +303,28 @@ def test_list_is_whole_if_an_outage_ends_or_begins_during_it(point_at):
             listed(store, "")
 
 
+@pytest.mark.quick
+def test_empty_list_is_an_outage_while_an_object_can_be_read(point_at):
+    keys = {"claim"}
+
+    def respond(_method, path, _headers):
+        if "list-type" in path:
+            return 200, PAGE
+        if path.rpartition("/")[2] in keys:
+            return 206, "c", {"Content-Range": "bytes 0-0/5"}
+        return error(404, "NoSuchKey")
+
+    with ScriptedS3(respond) as server:
+        point_at(server.port)
+        store = open_store(S3)
+        assert run(store, Get("claim", 0, 1)) == b"c"
+        for request in (ListObjects("a"), ListFolders("")):
+            with pytest.raises(StoreError, match="another server responds"):
+                run(store, request)
+        keys.clear()
+        assert listed(store, "a") == []
+
+
 def test_azure_deletes_a_missing_object(monkeypatch):
     part = "Content-Type: application/http\r\nContent-ID: 0\r\n\r\nHTTP/1.1 404 The specified blob does not exist."
     batch = f"--b\r\n{part}\r\nx-ms-error-code: BlobNotFound\r\nContent-Length: 0\r\n\r\n\r\n--b--\r\n"

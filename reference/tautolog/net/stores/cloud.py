@@ -10,7 +10,9 @@ request to Azure can contain a token. `explain` takes only the status and the na
 
 A gateway responds for a store that restarts, with a 404 or a page of HTML. That is an outage: an object is missing only
 if the response has the store's own code for that. The library takes any page for an empty list, and does not show it.
-So the end of a list counts only if the store then says that a key which nobody writes is missing.
+So the end of a list counts only if the store then says that a key which nobody writes is missing. A gateway
+may also pass on the requests for objects, and answer those for the bucket itself. So an empty list counts only if
+the folder of the object that was read last is not listed as empty, too, or if that object is gone.
 
 An operator who sets `AWS_UNSIGNED_PAYLOAD` or `AWS_CHECKSUM_ALGORITHM` chooses between the signature and the checksum instead.
 """
@@ -105,6 +107,7 @@ class CloudStore:
     def __init__(self, url: str) -> None:
         self._scheme = url.partition(":")[0]
         self._has_conditions: bool | None = None
+        self._last_read_key: str | None = None
         variables.check(self._scheme, os.environ)
         try:
             self._store = _open(url, {})
@@ -132,12 +135,17 @@ class CloudStore:
                     page = await self._list(folder, after)
                     if not page.more:
                         await self._check_store()
-                    # The store may have returned just before the check.
-                    return page if page.objects else await self._list(folder, after)
+                    if page.objects:
+                        return page
+                    await self._check_lists()
+                    return await self._list(folder, after)  # the store may have returned just before the checks
                 case ListFolders(folder):
                     names = await self._list_folders(folder)
                     await self._check_store()
-                    return names or await self._list_folders(folder)
+                    if names:
+                        return names
+                    await self._check_lists()
+                    return await self._list_folders(folder)
         except StoreError:
             raise
         except Exception as error:  # noqa: BLE001  # the library has many kinds, and each may contain a secret
@@ -149,10 +157,20 @@ class CloudStore:
         if not isinstance(await self._get(Get(_UNUSED_KEY)), NotFound):
             raise StoreError(_NOT_THE_STORE.format("200"))
 
+    async def _check_lists(self) -> None:
+        """Raise an exception if a list is empty although it must have an object that can be read."""
+        key = self._last_read_key
+        if key is None:
+            return
+        page = await self._list(key.rpartition("/")[0], "")
+        if not page.objects and not isinstance(await self._get(Get(key, 0, 1)), NotFound):
+            raise StoreError(_NOT_THE_STORE.format("an empty list"))
+
     async def _open_object(self, key: str, options: Any = None) -> GetResult:
         response = await obstore.get_async(self._store, key, options=options)
         if response.attributes.get("Content-Type", "").lower().startswith("text/html"):  # no object is a page
             raise StoreError(_NOT_THE_STORE.format("a page of HTML"))
+        self._last_read_key = key
         return response
 
     async def _put(self, key: str, data: bytes) -> None:
