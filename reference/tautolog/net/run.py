@@ -52,6 +52,7 @@ from tautolog.net.disk.directory import (
     fresh_id,
     joined,
     kept_data,
+    note_start,
     prepare,
     refuses_empty,
     sync_failed,
@@ -139,6 +140,8 @@ class Options(NamedTuple):
     bootstrap_servers: tuple[Address, ...] = ()
     topics: tuple[CreatableTopic, ...] = ()
     optional_topics: frozenset[str] = frozenset()
+    started_file: Path | None = None
+    """A file on another disk. It exists once this node has had a data directory."""
 
     @property
     def others(self) -> set[int]:
@@ -235,6 +238,8 @@ def run(options: Options, ready: Callable[[str], None]) -> BaseException | None:
         stack.enter_context(_advising(join(*listeners.first)))
         if refuses_empty(options.settings):
             check_not_empty(options.data)
+        if options.started_file is not None and os.access(options.started_file, os.F_OK):
+            check_not_empty(options.data, reason=f"{options.started_file} says that a node has run here")
         web = _serve_http(options, stack)
         object_store = _object_store(options)
         found: Found | None = None
@@ -247,6 +252,7 @@ def run(options: Options, ready: Callable[[str], None]) -> BaseException | None:
         if warning := warning_about_root(options.data):
             _say("warning", warning)
         identity, _lock = _claim(options, found)
+        _note_start(options.started_file)
         if object_store is not None:
             note_use(options.data, options.settings[URL])
         shares = divide(descriptors, listeners.descriptors, cluster=options.node_listen is not None)
@@ -501,6 +507,17 @@ def _first_voters(options: Options, identity: Identity, found: Found | None) -> 
         return found.voters
     voters = {node: (host, port) for node, host, port in options.voters or read_voters(identity.voters)}
     return None if options.bootstrap_servers and not voters else voters
+
+
+def _note_start(file: Path | None) -> None:
+    """A failure stops no broker, because the disk of the system may be full while its own has room."""
+    if file is None:
+        return
+    try:
+        note_start(file)
+    except OSError as error:
+        effect = "so a later start would accept an empty data directory"
+        _say("warning", f"--started-file {file} cannot be written: {error.strerror}, {effect}; check its folder")
 
 
 def _claim(options: Options, found: Found | None) -> tuple[Identity, int]:

@@ -77,16 +77,24 @@ def test_systemd_unit(tmp_path):
     assert service["WorkingDirectory"] == "/etc/tautolog", "the guide's config has paths relative to its folder"
     command = shlex.split(service["ExecStart"].replace("/opt/tautolog/bin/", "").replace("/etc/tautolog/", ""))
     file = tmp_path / "server.properties"
+    directories = [f"/var/lib/{name}" for name in service["StateDirectory"].split()]
     with Site(tmp_path, {"host": []}) as site:
+        site.run("host", "mkdir", "-p", *directories)
         file.write_text("listeners=PLAINTEXT://10.0.0.99:9092\n", "utf-8")  # an address that the host does not have yet
         assert site.start("host", command, {}).wait() == 64
         assert (service["Restart"], service["RestartPreventExitStatus"]) == ("on-failure", "74")
         assert (service["RestartSec"], unit["Unit"]["StartLimitIntervalSec"]) == ("10", "0")
-        file.write_text(f"log.dirs=/var/lib/{service['StateDirectory']}\n", "utf-8")
-        assert site.start("host", command, {}).wait() == 64, "the disk may not be mounted"
-        site.run("host", "install", "-D", "/dev/null", f"/var/lib/{service['StateDirectory']}/new-node")
-        for _ in range(2):
+        file.write_text(f"log.dirs={directories[0]}\n", "utf-8")
+
+        def start_and_stop():
             process = site.start("host", command, {})
             site.await_ready({"host": process})
             process.terminate()
             assert process.wait() == 0
+
+        start_and_stop()
+        start_and_stop()
+        site.run("host", "rm", "-r", directories[0])
+        assert site.start("host", command, {}).wait() == 64, "the disk may not be mounted"
+        site.run("host", "install", "-D", "/dev/null", f"{directories[0]}/new-node")
+        start_and_stop()

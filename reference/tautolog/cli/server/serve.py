@@ -103,6 +103,13 @@ class _Serve(click.Command):
     metavar="URL",
     help="Object store for the old segments of topics with remote.storage.enable=true: s3://BUCKET/PREFIX, gs://, az://, or a directory.",
 )
+@click.option(
+    "--started-file",
+    type=option_types.Path(path_type=Path),
+    metavar="FILE",
+    help="Create this file at the first start. Once it exists, refuse an empty data directory, whose disk may not be "
+    "mounted. Keep it on another disk.",
+)
 @development_options
 @observing_options
 def serve(
@@ -118,6 +125,7 @@ def serve(
     brokers: int | None,
     racks: str | None,
     remote_storage: str | None,
+    started_file: Path | None,
     development: DevelopmentOptions,
     observing: ObservingOptions,
 ) -> int:
@@ -147,6 +155,8 @@ def serve(
 
     if from_env and brokers is not None:
         raise Usage("--from-env configures a single node: leave out --brokers")
+    if started_file is not None and brokers is not None:
+        raise Usage("--started-file is for a single node: leave out --brokers")
     try:
         written = read_environment(os.environ, config, printing.problem) if from_env else read_settings(config)
         if config is not None:
@@ -226,7 +236,7 @@ def serve(
         options = combine(settings, data, listen, advertise, printing.problem)
     for warning in unused_volumes(options.data) if from_env else ():
         printing.problem(warning)
-    options = options._replace(fsync=Fsync(policy), fsync_interval_ms=interval_ms)
+    options = options._replace(fsync=Fsync(policy), fsync_interval_ms=interval_ms, started_file=started_file)
     options = options._replace(metrics=observing.metrics_address, slow_request_ms=observing.slow_request_ms)
     options = options._replace(topics=first_topics, optional_topics=frozenset(optional_topics))
     if development.dev and options.in_cluster:

@@ -140,7 +140,14 @@ def refuses_empty(settings: Mapping[str, str]) -> bool:
     return settings.get(REFUSE_EMPTY, "").strip().lower() == "true"
 
 
-def check_not_empty(root: Path, system: System = REAL) -> None:
+def note_start(file: Path) -> None:
+    """Create the file of `--started-file`, durably. Raises `OSError`."""
+    if not file.exists():
+        write_file(REAL, str(file), b"", sync=True)
+        sync_folder(file.absolute().parent)
+
+
+def check_not_empty(root: Path, system: System = REAL, reason: str = f"{REFUSE_EMPTY} is true") -> None:
     """Raises `Refused` if the directory is new, and has no file `NEW_NODE`. That is how a disk looks that is not mounted."""
     try:
         names = system.listdir(str(root))
@@ -152,7 +159,7 @@ def check_not_empty(root: Path, system: System = REAL) -> None:
         ) from None
     if MARKER not in names and NEW_NODE not in names:
         advice = f"mount its disk, or for a new node or a new disk, create the file {root / NEW_NODE}"
-        raise Refused(f"the data directory {root} contains no node's data, and {REFUSE_EMPTY} is true: {advice}")
+        raise Refused(f"the data directory {root} contains no node's data, and {reason}: {advice}")
 
 
 def _open_lock(root: Path, system: System) -> int:
