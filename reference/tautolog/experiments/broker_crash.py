@@ -9,6 +9,9 @@ A producer writes to one partition while one of two failures happens:
 A record is lost if the producer regards it as written, but the partition does not contain it at the end. With `acks=0`,
 a producer regards every record as written. The network delay between brokers is 5 ms, as between regions or in a busy
 network.
+
+Apache Kafka would lose the same records. It would be unavailable for longer in `leader last`, because it does not trust
+a follower that was killed, and so waits for the last leader even with `min.insync.replicas=2`.
 """
 
 from __future__ import annotations

@@ -14,7 +14,15 @@ A call without a result may take effect at any later time, or never. So the mode
 
 Read `records` and `tombstones` for 1 to 3, `transactions` for 4, `groups` and `generations` for 5, and `processing` for 6. Each adds its findings to the list in
 `violations`, and raises nothing. `late_requests` then picks out the violations that a known flaw of the protocol explains.
-`faults` says what each kind of fault excuses.
+`faults` says what each kind of fault excuses. The checks also accept these observations:
+
+* `skipped-record`: a missed tombstone, except within `delete.retention.ms`, on one broker, and without a fault.
+* `two-owners`, `zombie-commit`, `early-handover`: generations that restart when all sessions could have ended, because
+  a broker may remove an empty group.
+* `wrong-lookup`: a search by time that finds nothing after a deletion of records, as in Apache Kafka.
+* `undelivered-record`: a record that is missing after five lost responses, which use up its deliveries.
+* `undeleted-record`: deleted records that return after a fault of real brokers, because Apache Kafka stores the start
+  offset only once a minute.
 
 Only the model changes its state. A client calls the method that names what it has asked or observed, such as
 `records.polled` or `groups.revoked`, and passes back the handles that it has got, such as a `SentRecord`.
