@@ -73,7 +73,7 @@ def test_figures_of_kafkas_own_tests_are_those_of_their_table():
     total = counts.pop("**all**")
     assert sum(counts.values()) == total
     cannot_run = counts["reads the broker's internals"] + counts["needs what Tautolog lacks"]
-    (figures,) = re.findall(r"own ([\d,]+) broker tests\S+ ([\d,]+) pass unchanged; ([\d,]+)", README)
+    (figures,) = re.findall(r"own ([\d,]+) broker tests\S+ ([\d,]+) pass\s+unchanged; ([\d,]+)", README)
     assert figures == (f"{total:,}", f"{counts['passed unchanged']:,}", f"{cannot_run:,}")
 
 
