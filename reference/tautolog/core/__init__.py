@@ -1,14 +1,15 @@
 """The deterministic broker. It gets its clock, its random numbers and its storage as arguments, and uses no sockets.
 
 These are all modules that remove or overwrite stored data; a test fails if one is missing.
-`docs/reference/losses.md` says when the usual removals happen, and this list says it for the others.
+`docs/reference/losses.md` has the rule that they follow, and its known exceptions.
 
 At your command:
 
 * delete records: `core/partition/partition.py`
 * delete a topic, unless the broker misses `MOST_DELETED_TOPICS` later deletions, and so sets the directories aside:
   `core/partition/losses/former_replicas.py`, `core/partition/storage/folders.py`
-* reassign a replica: `core/partition/losses/former_replicas.py`, `core/repair/confirming.py`
+* reassign a replica, once the leader has synced the same records and knows of no corruption:
+  `core/partition/losses/former_replicas.py`, `core/repair/confirming.py`
 * set `log.damage.discard`: `core/repair/repairs.py`
 * run `cluster set-aside` with `--save` or `--discard`: `core/partition/losses/set_aside_store.py`
 * disable tiered storage: `core/remote/switching_off.py`
@@ -29,7 +30,8 @@ Retention and compaction:
   `core/replication/elections_by_logs.py`
 * the files of these segments, once the new log start offset is synced: `core/log/retention/deletion.py`, `core/log/segments/segment.py`
 * older values of a key, aborted records: `core/log/compaction/cleaner.py`, `core/log/compaction/swap.py`
-* tombstones and markers: `core/log/compaction/cleaner.py`
+* tombstones and markers, after `delete.retention.ms` and while all replicas are in sync:
+  `core/log/compaction/cleaner.py`
 * idle producers, committed offsets, transactional ids: `core/log/producers/states.py`, `core/groups/offsets.py`,
   `core/transactions/coordinator.py`
 
@@ -59,7 +61,8 @@ Tiered storage:
   `core/remote/tiering.py`, `core/remote/evidence.py`, `core/remote/ages.py`
 * local records up to the end of a corrupt range: `core/repair/repairs.py`
 * a local log that is behind the store, or differs from it: `core/remote/restarting.py`
-* objects: `core/remote/deletions.py`, `core/remote/leading.py`, `net/stores/cloud.py`, `net/stores/directory.py`
+* objects that the committed metadata does not need, if this cluster has the claim: `core/remote/deletions.py`,
+  `core/remote/leading.py`, `net/stores/cloud.py`, `net/stores/directory.py`
 * the description of a partition in the store, once the current leader has written its own: `core/remote/upkeep.py`, `core/remote/foreign.py`
 
 Metadata:
