@@ -250,7 +250,7 @@ def test_wrong_out_is_refused_before_any_run(run, tmp_path):
 
 
 def test_page_must_not_replace_the_plan_or_the_json(run, tmp_path):
-    assert "is not HTML" in run("{}", "--html", str(tmp_path / "plan.json")).exception.message
+    assert "is not an HTML page" in run("{}", "--html", str(tmp_path / "plan.json")).exception.message
     assert "both need standard output" in run("{}", "--html", "-", "--json").exception.message
 
 

@@ -148,7 +148,8 @@ def test_stock_example_that_only_heals_starts_no_cluster():
 def test_long_test_says_what_it_has_done_although_pytest_captures_its_output(monkeypatch, request):
     reporter = Mock(verbosity=0)
     plugins = {"terminalreporter": reporter, "capturemanager": (capture := MagicMock())}
-    terminal.pytest_runtest_setup(Mock(**{"config.pluginmanager.get_plugin": plugins.get}))
+    config = Mock(spec=["pluginmanager"], pluginmanager=Mock(get_plugin=plugins.get))  # as without pytest-xdist
+    terminal.pytest_runtest_setup(Mock(config=config))
 
     @settings(deadline=None, database=None)
     @given(st.booleans())
