@@ -30,7 +30,7 @@ class FetchPosition(NamedTuple):
     topic_id: bytes = ZERO_UUID
     leader_epoch: int = -1
     last_fetched_epoch: int = -1
-    """The epoch of the record before `offset`. If the log has lost that record, the response has a `diverging_epoch`."""
+    """The epoch of the record before `offset`. If the log has lost it, the response has a `diverging_epoch`."""
 
 
 class FetchStep(Generic[Key]):

@@ -1,4 +1,4 @@
-"""Decides whether a dead letter may go back to the topic that it names, and what is sent. The command and the console use it.
+"""Decides whether a dead letter may go back to the topic that it names, and what is sent.
 
 A redrive writes with the permissions of the operator, and a header of the dead letter names the topic. A user who may write only to
 `orders.dead` could so have any record written to `payments`. Therefore something other than the header must confirm the source:

@@ -168,5 +168,6 @@ def _check_brokers(cluster: Cluster) -> None:
                 cluster.warn(f"broker {node_id} sets {OPEN_TO_ALL}: tenants are isolated only if it is false")
             elif found is not None and found.value == "true":
                 raise Failed(
-                    f"broker {node_id} has {OPEN_TO_ALL}=true, so a tenant could also use names outside its prefix: give the other users the ACLs that they need, then set it to false"
+                    f"broker {node_id} has {OPEN_TO_ALL}=true, so a tenant could also use names outside its prefix: "
+                    "give the other users the ACLs that they need, then set it to false"
                 )

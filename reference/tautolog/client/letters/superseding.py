@@ -1,4 +1,4 @@
-"""Finds the later record that *supersedes* a dead letter: it is in the same partition, with the same key, and has another value.
+"""Finds the record that *supersedes* a dead letter: a later one in its partition, with its key and another value.
 
 A redriven message is appended after that record. So a handler charges an order that the later record has cancelled. In
 a compacted topic, the old value also replaces the new one for good.

@@ -323,7 +323,7 @@ def hidden_by_transaction(topic: str, stable_offsets: dict[int, int]) -> str:
 
 
 def _batches(data: PartitionData) -> Iterator[tuple[int, int, int, Iterator[Record] | None]]:
-    """Yield the first offset of each batch, the offset after it, its epoch, and its records, or None if they are hidden.
+    """Yield for each batch its first offset, the offset after it, its epoch, and its records (None if hidden).
 
     The records are decoded only when they are read.
     """

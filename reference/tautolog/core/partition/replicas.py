@@ -207,7 +207,7 @@ class Replicas:
         self.replication.removed(partition)
 
     def place_again(self, partition: Partition) -> None:
-        """Give a partition its role after a pause. Its state is published again, because the coordinators need it, too."""
+        """Give a partition its role after a pause. Its state is published again, because the coordinators need it."""
         self._leave(partition)
         self._metadata.repeat(partition.topic_id, partition.index)
 

@@ -58,7 +58,8 @@ def _refuse_masked_secrets(value: object) -> None:
             given = dump(_fields(given))
         if isinstance(given, Secret | SecretBytes | SecretStr) and written == _MASK:
             raise TypeError(
-                f"a {type(given).__name__} would be sent as stars: to send the secret, send get_secret_value(), as from "
+                f"a {type(given).__name__} would be sent as stars: to send the secret, send get_secret_value(), "
+                "as from "
                 "a field_serializer of a pydantic model; to leave it out of a model, use Field(exclude=True)"
             )
         if isinstance(given, dict) and isinstance(written, dict):

@@ -179,7 +179,7 @@ class Cleaner:
         if group:
             yield group, group_end
 
-    def _keeps(self, keeps_tombstones: bool, offset: int, key: bytes | None, is_tombstone: bool) -> bool:  # noqa: FBT001  # keywords are slower
+    def _keeps(self, keeps_tombstones: bool, offset: int, key: bytes | None, is_tombstone: bool) -> bool:  # noqa: FBT001  # speed
         if offset >= self._mapped_to:  # also a tombstone, because the older values of its key may still be there
             return True
         if key is None or (is_tombstone and not keeps_tombstones):
