@@ -547,8 +547,15 @@ def check(model: Model) -> None:
     _check_sorts(model)
     for guarantee in model.liveness:
         with _in_part(guarantee.name):
-            for name in guarantee.fair:
-                model.action(name)
+            _check_fair(model, guarantee)
+
+
+def _check_fair(model: Model, guarantee: Liveness) -> None:
+    names: object = guarantee.fair
+    if isinstance(names, str) or not isinstance(names, Collection) or not all(isinstance(name, str) for name in names):
+        raise LanguageError(f'`fair` of liveness {guarantee.name} must be a tuple of names of actions, as in ("send",)')
+    for name in guarantee.fair:
+        model.action(name)
 
 
 @contextmanager

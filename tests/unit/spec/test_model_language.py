@@ -79,8 +79,8 @@ def claim(formula, name="i"):
     return auxiliary(name, formula, meaning="m")
 
 
-def always(formula):
-    return Liveness("l", TRUE, formula, (), "m", "s")
+def always(formula, fair=()):
+    return Liveness("l", TRUE, formula, fair, "m", "s")
 
 
 def with_more(*relations, invariants=(), **more):
@@ -117,6 +117,9 @@ def with_more(*relations, invariants=(), **more):
         (lambda: with_more(relation("s", Sort("Bench"), meaning="m")), "has the sort Bench both ordered and unordered"),
         (lambda: model(act(updates=(lambda a: only_with("X", P.insert(a)), P.remove))), "there are two updates"),
         (lambda: model(invariants=(claim(TRUE, "l"),), liveness=(always(TRUE),)), "two definitions of the guarantee l"),
+        (lambda: with_more(liveness=(always(TRUE, fair=(act(),)),)), "`fair` of liveness l must be a tuple of names"),
+        (lambda: with_more(liveness=(always(TRUE, fair="act"),)), "`fair` of liveness l must be a tuple of names"),
+        (lambda: with_more(liveness=(always(TRUE, fair=act()),)), "`fair` of liveness l must be a tuple of names"),
         (lambda: TOKEN.without("NOTHING"), "no fix NOTHING; it has ONE_HOLDER"),
         (lambda: TOKEN.action("take"), "no action take; it has ask, grant, release"),
         (lambda: TOKEN.sizes({"Knot": 2}), "no bound Knot; it has Node"),
