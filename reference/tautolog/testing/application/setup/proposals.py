@@ -181,7 +181,7 @@ def _servers(survey: Survey, given: Mapping[str, Any]) -> Iterator[Proposal]:
     for server in dependencies_for(survey, [*survey.servers, *_candidates(survey)]):
         host, port = servers.split(server.address)
         doubts = [
-            *["Accept this line only if the program uses that server for its input."] * (server not in used),
+            *["Accept this line only if the program uses that server to process a record."] * (server not in used),
             *["That is another machine. The test changes its data, so it must be a server for tests."]
             * bool(port and host not in LOOPBACK),
             *[f"To inject faults there, {'accept this line, and ' * bool(port)}{server.edit}."] * bool(server.edit),
