@@ -7,8 +7,8 @@
 4. Within a topic, `waiting.py` decides.
 
 A topic with `rate=` is left out between two of its starts. Jobs of minutes would take its place each time, and it would
-get one start for each of them that ends. So while it has a backlog, slow topics leave it the places that its rate needs:
-one for a quick handler, and at most half of all. A topic that would come first by rule 2 or 3 leaves none.
+get one start for each of them that ends. So while it has a backlog, slow topics leave it the places that its rate
+needs: one for a quick handler, and at most half of all. A topic that would come first by rule 2 or 3 leaves none.
 
 A job arrives only when the one before it with its key is finished (`keys.py`), so no rule here can reorder a key.
 """

@@ -1,8 +1,9 @@
 """Refuses the parts of a value that no model writes, if they would be read as other values.
 
-pydantic writes a dictionary, a standard dataclass and an attrs class by the classes of their contents. It does not notice
-that two keys have the same text, and it ignores the serializers in annotations, although a reader runs their validators.
-To apply these serializers would change the bytes for each consumer, so only a value that needs one is refused.
+pydantic writes a dictionary, a standard dataclass and an attrs class by the classes of their contents. It does not
+notice that two keys have the same text, and it ignores the serializers in annotations, although a reader runs their
+validators. To apply these serializers would change the bytes for each consumer, so only a value that needs one is
+refused.
 """
 
 from __future__ import annotations
