@@ -99,7 +99,7 @@ def test_backup_is_restored(file, broker):
 
 @pytest.mark.parametrize("release", size([COMMITS[0], COMMITS[-1]], COMMITS))
 def test_data_directory_grows_into_a_cluster_that_survives_its_loss(release, tmp_path):
-    settings = {"allow.anonymous.listeners": "PLAINTEXT"}  # the directory can have users
+    settings = {"allow.anonymous.listeners": "PLAINTEXT", "authorizer.class.name": ""}  # it can have users and ACLs
     unpack(STORED / release / "data.tar.xz", tmp_path / "old")
     (tmp_path / "data").mkdir()
     (tmp_path / "old" / "data").rename(tmp_path / "data" / "1")
