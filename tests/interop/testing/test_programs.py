@@ -209,7 +209,7 @@ def test_failed_test_shows_the_output_of_a_program_that_ends_at_each_start_witho
     assert "s3cret" not in result.stdout.str() + report
     assert '<failure message="tautolog.testing.application.check.Interrupted: the program has ended' in report
     result.stdout.fnmatch_lines(
-        ["*ended 5 times in a row*", "*Output of echo*", "no database at db://shop:*@db", "*(exit code 3)"]
+        ["*ended 5 times in a row*", "*Output of echo*", "no database at db://[*][*][*]:[*][*][*]@db", "*(exit code 3)"]
     )
 
 
