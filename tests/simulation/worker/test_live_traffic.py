@@ -191,9 +191,9 @@ async def test_dead_letters_share_saves_and_each_is_saved_before_it_is_written(w
             saves.append(letters)
             saved.update(letters)
 
-    async def send_if_saved(dead_letters, message, letter):
+    async def send_if_saved(dead_letters, message, *arguments):
         assert (message.partition, message.offset) in saved
-        await send(dead_letters, message, letter)
+        await send(dead_letters, message, *arguments)
         written.append(message.place)
 
     monkeypatch.setattr(MemoryStore, "save", save_slowly)
