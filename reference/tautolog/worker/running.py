@@ -231,8 +231,8 @@ async def prepare_topics(options: Options) -> list[delay_topics.Names]:
     Each new topic has as many partitions as its source, and is as safe.
     """
     subscriptions = options.subscriptions
-    written = {name: "target" for one in subscriptions.values() for name in one.targets}
-    written |= {one.dead_letter: "dead-letter topic" for one in subscriptions.values()}
+    written = {name: "target" for subscription in subscriptions.values() for name in subscription.targets}
+    written |= {subscription.dead_letter: "dead-letter topic" for subscription in subscriptions.values()}
     kafka.check_security(options.bootstrap, options.kafka)
     all_settings = settings.of(options, name_of())
     new_cluster = partial(KnownCluster, options.bootstrap, all_settings)

@@ -140,7 +140,7 @@ def test_open_transaction_hides_no_later_record(shop, served):
         producer.init_transactions()
         producer.begin_transaction()
         producer.send(shop.source, b"5", key=b"tea").get()
-        shop.letters("redrive", "--all", code=1)
+        assert f"is skipped: {shop.source}:0:1 is a later record" in shop.letters("redrive", "--all", code=1)
         producer.abort_transaction()
     wait_for(lambda: "would go" in shop.letters("redrive", "--all", "--dry-run", "--superseded", "skip"))
 

@@ -18,7 +18,7 @@ PLENTY = 10**9
 
 def of_commands(records, aborted):
     data = PartitionData(records=records, aborted_transactions=aborted)
-    return [(one.offset, one.value) for *_, batch in fetching._batches(data) for one in batch or ()]
+    return [(record.offset, record.value) for *_, batch in fetching._batches(data) for record in batch or ()]
 
 
 def of_worker(records, aborted):

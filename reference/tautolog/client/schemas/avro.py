@@ -191,8 +191,8 @@ def _unrolled(named: dict[str, Any], branches: dict[str, RecordType]) -> Any:
         return once(kind, level)
 
     def counted_if_empty(item: Any) -> Any:
-        values, least_bytes = size(item)
-        if least_bytes:
+        values, min_bytes = size(item)
+        if min_bytes:
             return item
         name = f"empty.Item{len(sizes)}"
         sizes[name] = values, 0
@@ -208,13 +208,13 @@ def _unrolled(named: dict[str, Any], branches: dict[str, RecordType]) -> Any:
             return kind | {"name": name}
         fields = [{"name": field["name"], "type": copy(field["type"], level + 1)} for field in kind["fields"]]
         parts = [size(field["type"]) for field in fields]
-        values, least_bytes = 1 + sum(part[0] for part in parts), sum(part[1] for part in parts)
-        if values > MOST_VALUES_A_BYTE * max(least_bytes, 1):
+        values, min_bytes = 1 + sum(part[0] for part in parts), sum(part[1] for part in parts)
+        if values > MOST_VALUES_A_BYTE * max(min_bytes, 1):
             raise ValueError(
                 f"its record {kind['name']} has more than {MOST_VALUES_A_BYTE} values for each byte, "
                 "which is the decoder's limit: use fewer nested records and null fields"
             )
-        sizes[name] = values, least_bytes
+        sizes[name] = values, min_bytes
         record: dict[str, Any] = {"type": "record", "name": name, "fields": fields}
         if kind["name"] in branches:
             record |= {"logicalType": _BRANCH, "record_type": branches[kind["name"]]}
