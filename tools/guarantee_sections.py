@@ -28,7 +28,7 @@ STORE_FAILOVER = (
     "the store's last writes."
 )
 RESTORED_EPOCHS = (
-    "A restored cluster reuses leader epochs and producer ids, unless you "
+    "A restored cluster reuses leader epochs, unless you "
     "[run `recover --restored`](../how-to/replace-a-disk.md#restore)."
 )
 

@@ -45,8 +45,8 @@ def recover(
     when they start. The disks of the lost nodes can never be used again. First stop all nodes, and run the command without
     --accept-data-loss to see what may be lost. If this node's metadata is corrupt, --lost is not needed.
 
-    After you restore a cluster from a backup, run it with --restored, so that the cluster reuses no leader epoch and no
-    producer id. Never do that after a move, which loses nothing.
+    After you restore a cluster from a backup, run it with --restored, so that the cluster reuses no leader epoch.
+    Never do that after a move, which loses nothing.
 
     Recover exactly one node, because each recovered node starts a cluster of its own. With --node, the same command is
     right on every host. Under root, new files get the owner of the directory's meta.properties.

@@ -104,12 +104,14 @@ class Controller:
         self._waiting: dict[int, tuple[Token, Message]] = {}
         self._number = 0
         self._has_reported_cap = False
+        self._has_allocated_ids = False
 
     # lifecycle
 
     def lead(self) -> None:
         """Start with the committed metadata. Write the first records and the first user, if they are missing."""
         self.image = self._metadata.image.copy()
+        self._has_allocated_ids = False
         if not self.image.features:
             records: list[MetadataRecord] = [
                 FeatureLevelRecord(name, level) for name, (_, level) in features.SUPPORTED.items()
@@ -324,7 +326,12 @@ class Controller:
 
     def allocate_producer_ids(self, broker_id: int, broker_epoch: int) -> int | Refusal:
         """Allocate a block of producer ids for a broker, and return the first id."""
-        first = self.image.next_producer_id or from_clock.producer_id(self.runtime.now.wall_ms)
-        count = self.runtime.limits.producer_id_block
-        refusal = self.write([ProducerIdsRecord(broker_id, broker_epoch, first + count)])
-        return first if refusal is None else refusal
+        runtime = self.runtime
+        first = from_clock.block_start(
+            runtime.now.wall_ms, self.image.next_producer_id, runtime.chance, is_first=not self._has_allocated_ids
+        )
+        refusal = self.write([ProducerIdsRecord(broker_id, broker_epoch, first + runtime.limits.producer_id_block)])
+        if refusal is not None:
+            return refusal
+        self._has_allocated_ids = True
+        return first

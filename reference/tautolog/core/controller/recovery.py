@@ -53,7 +53,6 @@ RELOAD_AFTER_EXCEPTION = Part.QUORUM
 
 SKIPPED_EPOCHS: Final = 10_000
 SKIPPED_OFFSETS: Final = 100_000_000
-SKIPPED_PRODUCER_IDS: Final = 1_000_000_000
 
 
 class NotRecoverable(Exception):  # noqa: N818  # it describes the node
@@ -244,7 +243,7 @@ class ClusterRecovery:
         wall_ms = self._runtime.now.wall_ms
         of_clock = from_clock.producer_id(wall_ms)
         known = image.next_producer_id or of_clock - 1  # a lost first block of ids began at an earlier time
-        image.next_producer_id = self._unused(known, SKIPPED_PRODUCER_IDS, of_clock)
+        image.next_producer_id = self._unused(known, from_clock.SKIPPED_PRODUCER_IDS, of_clock)
         snapshot = SnapshotId(self.position[1] + SKIPPED_OFFSETS, self._epoch + SKIPPED_EPOCHS)
         data = snapshots.encode(self._metadata.snapshot(), self.voters, epoch=snapshot.epoch, wall_ms=wall_ms)
         self._runtime.storage.replace(snapshot.path, data)

@@ -170,15 +170,15 @@ def test_producer_ids_are_unique_after_restarts(world):
         given += [world.controller.next_producer_id() for _ in range(SHIPPED.producer_id_block + 1)]
         world.restart()
     assert len(set(given)) == len(given)
-    assert given[: SHIPPED.producer_id_block + 1] == list(range(given[0], given[0] + SHIPPED.producer_id_block + 1))
+    assert given[: SHIPPED.producer_id_block] == list(range(given[0], given[0] + SHIPPED.producer_id_block))
 
 
-def test_cluster_that_began_at_producer_id_0_goes_on_counting(world, monkeypatch):
-    with monkeypatch.context() as patch:
-        patch.setattr(from_clock, "producer_id", lambda _: 0)
-        assert world.controller.next_producer_id() == 0
+def test_clock_that_is_behind_costs_one_skip_for_each_controller_and_not_for_each_block(world, monkeypatch):
+    world.controller.next_producer_id()
+    monkeypatch.setattr(from_clock, "producer_id", lambda _: 0)
     world.restart()
-    assert world.controller.next_producer_id() == SHIPPED.producer_id_block
+    given = [world.controller.next_producer_id() for _ in range(3 * SHIPPED.producer_id_block)]
+    assert given == list(range(given[0], given[0] + len(given)))
 
 
 @pytest.mark.parametrize("wall_ms", [-1, 0, 1_800_000_000_000, 2**53 // 1000, 2**63 - 1])
