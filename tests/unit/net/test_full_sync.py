@@ -1,5 +1,6 @@
 """On macOS, only `F_FULLFSYNC` empties the cache of the drive. These tests replace the two system calls."""
 
+import asyncio
 import errno
 import fcntl
 import os
@@ -8,9 +9,11 @@ from types import SimpleNamespace
 import pytest
 
 from tautolog.core.runtime.ports import SyncFailed
+from tautolog.core.runtime.store_calls import Put
 from tautolog.net.disk.storage import FileStorage
 from tautolog.net.disk.syncing import sync_paths
 from tautolog.net.disk.system import REAL
+from tautolog.net.stores.directory import DirectoryStore
 
 F_FULLFSYNC = 51
 
@@ -74,3 +77,16 @@ def test_sync_fails_if_the_cache_of_the_drive_cannot_be_emptied(monkeypatch, tmp
     macos(monkeypatch, errno.EIO)
     with pytest.raises(SyncFailed, match="Input/output"):
         storage.sync_all()
+
+
+def test_object_leaves_the_cache_of_the_drive_before_it_gets_its_name(monkeypatch, tmp_path):
+    store = DirectoryStore(tmp_path, create=True, read_only=False)
+    flushed = []
+    macos(monkeypatch)
+
+    def flush(descriptor, _command):
+        flushed.append((os.fstat(descriptor).st_ino, (tmp_path / "segment").exists()))
+
+    monkeypatch.setattr(fcntl, "fcntl", flush)
+    asyncio.run(store.execute(Put("segment", b"records")))
+    assert ((tmp_path / "segment").stat().st_ino, False) in flushed

@@ -61,7 +61,24 @@ def test_late_switch_is_an_error_also_after_a_statement_from_the_cache(handle, f
     assert (["cannot switch foreign keys" in error for error in errors], orders) == ([True, True], [1, 2, 3, 4])
 
 
-@pytest.mark.parametrize("pragma", ["journal_mode = delete", "query_only = on", "foreign_keys = onn"])
+@pytest.mark.parametrize(
+    "pragma", ["journal_mode = delete", "query_only = on", "foreign_keys = onn", "fullfsync = off"]
+)
 def test_pragma_that_cannot_work_is_an_error_and_harms_no_later_message(handle, pragma):
     (error,), orders = handle(("lax", [f"PRAGMA {pragma}"]), ("strict", ["PRAGMA journal_mode = WAL", ON, ERASE]))
     assert (pragma in error, orders) == (True, [2, 3, 4])
+
+
+def test_commits_empty_the_cache_of_the_drive_also_in_a_connection_that_replaces_a_kept_one(tmp_path):
+    worker = Worker("shop", guarantee="inbox")
+    kept, settings = [], []
+
+    @worker.on("orders")
+    def keep(message):
+        kept.append(message.transaction.cursor())
+        settings.extend(kept[-1].execute("PRAGMA fullfsync").fetchone())
+
+    with TestClient(worker, store=f"sqlite:///{tmp_path}/shop.db") as client:
+        client.send("orders", 1)
+        client.send("orders", 2)
+    assert settings == [1, 1]

@@ -25,6 +25,7 @@ from itertools import islice
 from pathlib import Path
 from typing import Final
 
+from tautolog.common.durable import full_sync
 from tautolog.core.runtime.store_calls import (
     MOST_KEYS,
     Delete,
@@ -158,7 +159,7 @@ class DirectoryStore:
             with temporary.open("xb") as file:
                 file.write(data)
                 file.flush()
-                os.fsync(file.fileno())
+                full_sync(file.fileno())
             for attempts_left in reversed(range(_ATTEMPTS)):
                 try:
                     path.parent.mkdir(parents=True, exist_ok=True)

@@ -43,6 +43,10 @@ class SqliteConnection(sqlite3.Connection):
         return self._proxy.__exit__(*error)
 
 
+FULL_SYNC = "PRAGMA fullfsync = ON"
+"""On macOS, a plain `fsync` leaves a commit in the cache of the drive. Other systems ignore this pragma."""
+
+
 class Direct:
     """The real connection, as the store sees it. `defined` has the calls with which handlers have defined functions."""
 
@@ -56,6 +60,7 @@ class Direct:
         vars(self).update(
             real=SqliteConnection(path, timeout=busy_seconds, isolation_level=None, check_same_thread=False), defined={}
         )
+        sqlite3.Cursor(self.real).execute(FULL_SYNC)
         self.note_foreign_keys()
         vars(self)["_references"] = sys.getrefcount(self.real)
 

@@ -23,6 +23,7 @@ TOO_LATE = (
 )
 _BOOLEANS = dict.fromkeys(("1", "on", "yes", "true"), True) | dict.fromkeys(("0", "off", "no", "false"), False)
 _FIXED = {
+    "fullfsync": {word for word, is_on in _BOOLEANS.items() if is_on},
     "journal_mode": {"wal"},
     "locking_mode": {"normal"},
     "query_only": {word for word, is_on in _BOOLEANS.items() if not is_on},

@@ -15,6 +15,7 @@ from tautolog.worker.store.base import WorkerStatus
 SCHEMA = """
 PRAGMA journal_mode = WAL;
 PRAGMA synchronous = NORMAL;
+PRAGMA fullfsync = ON;
 CREATE TABLE IF NOT EXISTS tautolog_workers (grp TEXT, worker TEXT, expires REAL, status TEXT, PRIMARY KEY (grp, worker));
 """
 
