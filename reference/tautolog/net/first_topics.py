@@ -8,11 +8,12 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from functools import partial
 from typing import Final, cast
 
 from tautolog.core.broker import Broker
+from tautolog.core.controller.creation import DEFAULT_FACTOR, wanted_factor
 from tautolog.core.runtime.node import ITSELF, Answer, Outcome
 from tautolog.core.topic_creation import CREATE_TOPICS, TIMEOUT_MS
 from tautolog.net.server.node import Driver, Say
@@ -27,8 +28,25 @@ REPLICAS_S: Final = 60.0
 _DONE: Final = (ErrorCode.NONE, ErrorCode.TOPIC_ALREADY_EXISTS)
 
 
+def shrunk(
+    broker: Broker, topics: Sequence[CreatableTopic], shrinkable: Collection[str], say: Say
+) -> tuple[CreatableTopic, ...]:
+    """Return the topics for a sole node. Many Compose files with one broker have the example `Topic1:1:3`."""
+    # Where it can, the controller chooses the factor, because health then names the topic if the cluster grows.
+    factor = 1 if broker.config.is_set(DEFAULT_FACTOR) else -1
+    fitting = []
+    for topic in topics:
+        wanted = wanted_factor(broker.image, broker.config, topic)
+        if wanted > 1 and topic.name in shrinkable and topic.name not in broker.image.topics:
+            say("warning", f"topic {topic.name} gets one replica and not {wanted}, because this is the only broker")
+            fitting.append(CreatableTopic(topic.name, topic.num_partitions, factor, [], topic.configs))
+        else:
+            fitting.append(topic)
+    return tuple(fitting)
+
+
 async def create(
-    broker: Broker, driver: Driver, topics: Sequence[CreatableTopic], nodes: int, say: Say
+    broker: Broker, driver: Driver, topics: Sequence[CreatableTopic], nodes: int, say: Say, *, is_sole: bool
 ) -> dict[str, str]:
     """Return the reason for each refused topic, when this broker knows all others. The configs name this number of `nodes`."""
     refused: dict[str, str] = {}
@@ -51,11 +69,11 @@ async def create(
         results = cast("CreateTopicsResponse", outcome.message).topics if isinstance(outcome, Answer) else []
         for result in results:
             may_pass = result.error_code == ErrorCode.NOT_CONTROLLER or (
-                result.error_code == ErrorCode.INVALID_REPLICATION_FACTOR and nodes > 1 and waited_s < REPLICAS_S
+                result.error_code == ErrorCode.INVALID_REPLICATION_FACTOR and not is_sole and waited_s < REPLICAS_S
             )
             if result.error_code not in _DONE and not may_pass:
                 reason = result.error_message or ErrorCode(result.error_code).name
-                too_many = result.error_code == ErrorCode.INVALID_REPLICATION_FACTOR and nodes == 1
+                too_many = result.error_code == ErrorCode.INVALID_REPLICATION_FACTOR and is_sole
                 advice = " With --dev or max.replication.factor=1, it gets one replica." if too_many else ""
                 refused[result.name] = f"{reason}{advice}"
         settled = all(result.error_code in _DONE or result.name in refused for result in results)

@@ -48,8 +48,11 @@ def ask(line, path, method="GET", **body):
         return json.load(response)
 
 
-def refusal(*options):
-    done = subprocess.run([*CHILD, *map(str, options)], capture_output=True, text=True, timeout=TIMEOUT_S, check=False)
+def refusal(*options, **variables):
+    command = [*CHILD, *map(str, options)]
+    done = subprocess.run(
+        command, env=os.environ | variables, capture_output=True, text=True, timeout=TIMEOUT_S, check=False
+    )
     assert (done.returncode, done.stdout) == (64, ""), done.stderr
     return done.stderr
 
@@ -85,13 +88,29 @@ def test_topics_and_schemas_are_there_when_ready_and_after_a_restart(tmp_path):
     assert "schemas.json cannot be read" in refusal(*options)
 
 
-def test_container_starts_without_the_topics_of_its_variable_that_cannot_be_created(tmp_path):
-    options = ["--from-env", "--data", tmp_path]
-    listeners = {"KAFKA_LISTENERS": "PLAINTEXT://127.0.0.1:0"}
-    with child(*options, **listeners, KAFKA_CREATE_TOPICS="wide:1:3,a/b:1:1,orders:2:1") as line:
-        assert listed(line) == {"orders": (2, 1)}
-    assert "without the topic wide, which cannot be created: Unable to replicate" in line["log"]
-    assert "without the topic a/b:1:1" in line["log"]
+LISTENERS = {"KAFKA_LISTENERS": "PLAINTEXT://127.0.0.1:0"}
+
+
+@pytest.mark.parametrize("variables", [{}, {"KAFKA_DEFAULT_REPLICATION_FACTOR": "3"}])
+def test_sole_container_gives_a_topic_of_its_variable_one_replica_and_its_configs(tmp_path, variables):
+    variables = variables | LISTENERS | {"KAFKA_CREATE_TOPICS": "users:1:3:compact,orders:2"}
+    with child("--from-env", "--data", tmp_path, **variables) as line:
+        assert listed(line) == {"users": (1, 1), "orders": (2, 1)}
+        with connect(Cluster(line["bootstrap"], {}), CHANGE_MS) as link:
+            assert topics.describe_topic(link, "users")["configs"]["cleanup.policy"]["value"] == "compact"
+    assert "topic users gets one replica and not 3" in line["log"]
+
+
+@pytest.mark.parametrize(
+    ("entries", "said"),
+    [
+        ("orders:2:1,a/b:1:1", "KAFKA_CREATE_TOPICS: topic a/b:1:1"),
+        ("users:1:1:compacted", "KAFKA_CREATE_TOPICS: topic users:1:1:compacted"),
+        ("a.b:1:3,a_b:1:3,tiered:1:1:remote.storage.enable=true", "topic tiered cannot be created"),
+    ],
+)
+def test_container_does_not_start_without_a_topic_of_its_variable(tmp_path, entries, said):
+    assert said in refusal("--from-env", "--data", tmp_path, **LISTENERS, KAFKA_CREATE_TOPICS=entries)
 
 
 @pytest.mark.parametrize(

@@ -225,10 +225,30 @@ def test_variable_for_logins_permissions_or_the_cluster_is_never_dropped(changes
     assert "s3cret" not in str(refusal.value)
 
 
+@pytest.mark.parametrize(
+    ("variables", "message"),
+    [
+        ({"KAFKA_RETENTION_MS": "-1"}, "KAFKA_RETENTION_MS .the default for topics is KAFKA_LOG_RETENTION_MS"),
+        ({"KAFKA_CLEANUP_POLICY": "compact"}, "is KAFKA_LOG_CLEANUP_POLICY"),
+        ({"KAFKA_MESSAGE_TIMESTAMP_TYPE": "LogAppendTime"}, "is KAFKA_LOG_MESSAGE_TIMESTAMP_TYPE"),
+        ({"KAFKA_REMOTE_STORAGE_ENABLE": "true"}, "meant to keep: KAFKA_REMOTE_STORAGE_ENABLE;"),
+        ({"KAFKA_LOG_RETENTION_DAYS": "365"}, "meant to keep: KAFKA_LOG_RETENTION_DAYS;"),
+        ({"KAFKA_CFG_LOG_RETENSION_HOURS": "-1"}, "meant to keep: KAFKA_CFG_LOG_RETENSION_HOURS;"),
+        ({"KAFKA_CREATE_TOPIC": "users:1:1:compact"}, "meant to keep: KAFKA_CREATE_TOPIC;"),
+        ({"KAFKA_TOPICS": "users:1:1:retention.ms=-1"}, "meant to keep: KAFKA_TOPICS;"),
+        ({"KAFKA_LOG_RETENTION_MS": "5", "KAFKA_CFG_LOG_RETENTION_MS": "-1"}, "log.retention.ms different values"),
+    ],
+)
+def test_variable_for_retention_or_cleanup_is_never_dropped(variables, message):
+    with pytest.raises(InvalidInput, match=message):
+        read(**variables)
+
+
 def test_variables_of_kubernetes_and_of_other_programs_are_only_named():
     names = "CONTROLLER_SERVICE_HOST", "TLS_PORT", "CONTROLLER_PORT_9093_TCP_ADDR", "ZOOKEEPER_PASSWORD", "JMX_SSL"
+    names += "PORT", "CLEANUP_PORT", "RETENTION_SERVICE_HOST", "CONFLUENT_MONITORING_TOPIC_RETENTION_MS", "SEGMENT_MS"
     said = []
-    variables = {f"KAFKA_{name}": "a" for name in names} | {"KAFKA_JAAS_ENABLED": "false"}
+    variables = {f"KAFKA_{name}": "a" for name in names} | {"KAFKA_JAAS_ENABLED": "false", "KAFKA_RETENTION_MS": ""}
     read(warn=said.append, **variables)
     assert said == [f"these variables have no effect in Tautolog: {', '.join(sorted(variables))}"]
 

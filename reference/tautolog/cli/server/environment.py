@@ -2,7 +2,8 @@
 
 The rules are those of the images `apache/kafka` and `bitnami/kafka`; `docs/reference/deployment.md` lists them. As there, a variable that
 is no config does not stop the start, because Kubernetes adds such variables for each service. A warning names it. But one that asks for
-logins, permissions or a cluster is followed or refused, because nobody reads the warning of a node that seems to work.
+logins, permissions, a cluster, a retention or a cleanup is followed or refused, because nobody reads the warning of a
+node that seems to work.
 """
 
 from __future__ import annotations
@@ -58,6 +59,9 @@ _PROTECTING: Final = re.compile(
     "_(SASL|JAAS|SSL|TLS|AUTH[A-Z]*|ACLS?|USERS?|USERNAME|PASSWORDS?|SECURITY|PRINCIPAL|KERBEROS|OAUTH[A-Z]*|CERTIFICATE"
     "|QUORUM|VOTERS?|CONTROLLERS?|ROLES?|CLUSTER_ID|ID_COMMAND)(_|$)"
 )
+_KEEPING: Final = re.compile("_(RETEN[A-Z]*|CLEAN_?UP|CLEANER|COMPACT[A-Z]*)(_|$)")
+_KEEPING_IN_VALUE: Final = re.compile(r":(delete,)?compact\b|retention\.(ms|bytes) *=|cleanup\.policy *=")
+"""As in an entry of `KAFKA_CREATE_TOPICS`, whose name may be mistyped."""
 _OF_OTHERS: Final = re.compile(
     r"_(ZOOKEEPER|JMX|REPORTER|REST|LOG4J)_|_SERVICE_(HOST|PORT)(_|$)|_PORT(_\d+_(TCP|UDP)(_[A-Z]+)?)?$"
 )
@@ -72,6 +76,10 @@ def config_name(variable: str) -> str:
     """
     name = variable.removeprefix(bitnami.PREFIX if variable.startswith(bitnami.PREFIX) else PREFIX)
     return name.lower().replace("_", ".").replace("...", "-").replace("..", "_")
+
+
+def _variable_name(prefix: str, config: str) -> str:
+    return prefix + config.replace("_", "__").replace("-", "___").replace(".", "_").upper()
 
 
 def read_environment(variables: Mapping[str, str], config: Path | None, warn: Callable[[str], None]) -> dict[str, str]:
@@ -106,6 +114,11 @@ def read_environment(variables: Mapping[str, str], config: Path | None, warn: Ca
         raise InvalidInput(
             "Tautolog cannot apply these variables, which affect authentication, authorization or cluster membership: "
             f"{', '.join(needed)}; correct or remove them (docs/reference/deployment.md has the variables that work)"
+        )
+    if needed := [variable for variable in unused if _decides_removals(variable, variables.get(variable, ""))]:
+        raise InvalidInput(
+            "Tautolog cannot apply these variables, so it might delete records that they are meant to keep: "
+            f"{', '.join(map(_with_correction, needed))}; correct or remove them"
         )
     _refuse_part_of_a_zookeeper_cluster(unused, settings)
     if advertised := _advertised_host(variables, defaults | settings):
@@ -147,7 +160,7 @@ def with_variables(refusal: str, variables: Mapping[str, str]) -> str:
     """
     prefix = bitnami.PREFIX if bitnami.is_meant(variables) else PREFIX
     named = {
-        name: prefix + name.replace("_", "__").replace("-", "___").replace(".", "_").upper() + value
+        name: _variable_name(prefix, name) + value
         for name, value in re.findall(r"(?<![\w./-])([a-z][\w-]*(?:\.[\w-]+)*)(=[\w,]+(?![\w.:/@]))?", refusal)
         if _is_config(name) and ("." in name or name == "listeners")
     }
@@ -191,7 +204,8 @@ def _configs(variables: Mapping[str, str]) -> tuple[dict[str, str], list[str]]:
         elif name not in settings:
             settings[name], sources[name] = _value(variable, text), variable
         elif settings[name] != _value(variable, text):
-            if _must_be_followed(variable, "set") or name in {"node.id", "broker.id", "listeners", "process.roles"}:
+            is_vital = _must_be_followed(variable, "set") or definitions.decides_removals(name)
+            if is_vital or name in {"node.id", "broker.id", "listeners", "process.roles"}:
                 raise InvalidInput(f"{sources[name]} and {variable} give {name} different values: remove one of them")
             unused.append(variable)
     return settings | secrets, unused
@@ -205,6 +219,29 @@ def _must_be_followed(variable: str, text: str) -> bool:
     """Whether a node that ignored this variable could be open to everybody, or be a cluster of its own."""
     asks = text.strip().lower() not in {"", "false", "no", "none"}
     return asks and _PROTECTING.search(variable) is not None and _OF_OTHERS.search(variable) is None
+
+
+def _decides_removals(variable: str, text: str) -> bool:
+    """Whether a node that ignored this variable could delete records. Confluent's own topics do not exist here."""
+    if not text.strip() or _OF_OTHERS.search(variable) or "_CONFLUENT_" in variable:
+        return False
+    name = config_name(variable)
+    if name in definitions.topic():
+        return definitions.decides_removals(name)
+    return bool(_KEEPING.search(variable) or _KEEPING_IN_VALUE.search(text))
+
+
+def _with_correction(variable: str) -> str:
+    """Add the right name to a variable that has the name of a topic config.
+
+    >>> _with_correction("KAFKA_CFG_RETENTION_MS")
+    'KAFKA_CFG_RETENTION_MS (the default for topics is KAFKA_CFG_LOG_RETENTION_MS)'
+    """
+    config = definitions.topic().get(config_name(variable))
+    if config is None or not config.synonyms:
+        return variable
+    prefix = bitnami.PREFIX if variable.startswith(bitnami.PREFIX) else PREFIX
+    return f"{variable} (the default for topics is {_variable_name(prefix, config.synonyms[0])})"
 
 
 def _refuse_part_of_a_zookeeper_cluster(unused: Collection[str], settings: Mapping[str, str]) -> None:

@@ -188,11 +188,8 @@ def serve(
         settings["fsync"] = fsync
     settings |= development.defaults(settings, brokers or 1)
     topic_texts = topics.of_variables(os.environ) if from_env or development.dev else []
-    optional_topics: set[str] = set()
-    if not development.dev:  # Kafka's images start whatever the variable has
-        topic_texts = topics.readable(topic_texts, printing.problem)
-        optional_topics = {topic.name for topic in topics.read(topic_texts)}
-        optional_topics -= {topic.name for topic in topics.read(development.topics)}
+    shrinkable = {topic.name for topic in topics.read(topic_texts, f"{topics.VARIABLE}: ")}
+    shrinkable -= {topic.name for topic in topics.read(development.topics)}
     topic_texts += development.topics
     first_topics = topics.read(topic_texts)
     for warning in topics.surprises(topic_texts):
@@ -257,7 +254,7 @@ def serve(
         printing.problem(warning)
     options = options._replace(fsync=Fsync(policy), fsync_interval_ms=interval_ms, started_file=started_file)
     options = options._replace(metrics=observing.metrics_address, slow_request_ms=observing.slow_request_ms)
-    options = options._replace(topics=first_topics, optional_topics=frozenset(optional_topics))
+    options = options._replace(topics=first_topics, shrinkable_topics=frozenset(shrinkable))
     if development.dev and options.in_cluster:
         raise Usage(
             "--dev is for a single broker or for --brokers, but these configs name other nodes: leave out --dev"

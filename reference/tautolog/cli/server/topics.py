@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Iterable, Mapping
 from itertools import pairwise
 from typing import Final
 
@@ -70,27 +70,14 @@ def _continues(topic: str, word: str) -> bool:
     return word in _POLICIES and ":" in topic
 
 
-def readable(texts: Iterable[str], warn: Callable[[str], None]) -> list[str]:
-    """Return the texts that `read` accepts, and warn of the others."""
-    accepted = []
-    for text in texts:
-        try:
-            _topic(text)
-        except ValueError as error:
-            warn(f"{VARIABLE}: the broker is starting without the topic {text}: {error}")
-        else:
-            accepted.append(text)
-    return accepted
-
-
-def read(texts: Iterable[str]) -> tuple[CreatableTopic, ...]:
-    """Return the topics. Raises `Usage`. A later text replaces an earlier one for the same topic."""
+def read(texts: Iterable[str], origin: str = "") -> tuple[CreatableTopic, ...]:
+    """Return the topics. A later text replaces an earlier one for the same topic. Raises `Usage`, after `origin`."""
     topics = {}
     for text in texts:
         try:
             topic = _topic(text)
         except ValueError as error:
-            raise Usage(f"topic {text}: {error}") from None
+            raise Usage(f"{origin}topic {text}: {error}") from None
         topics[topic.name] = topic
     return tuple(topics.values())
 
