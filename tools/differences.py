@@ -112,7 +112,7 @@ OTHERS: dict[str, list[Other]] = {
         Other(
             "The cluster knows that such a loss is possible, and the partition's leader is offline",
             "OffsetFetch returns COORDINATOR_LOAD_IN_PROGRESS for "
-            "[a limited time](losses.md#make-consumers-wait-for-an-absent-leader)",
+            "[a limited time](power-cuts.md#make-consumers-wait-for-an-absent-leader)",
             "returns the committed offset",
             Why.LOSS,
         ),

@@ -33,7 +33,7 @@ simulator. Both are under [`lost-record`](#lost-record).
 
 Each section begins with what you may rely on, given `acks=all`, idempotent producers and no unclean election.
 Without the default `--fsync always`, a power cut can
-[lose records and commits](losses.md#after-a-power-cut). The section
+[lose records and commits](power-cuts.md). The section
 then names the known exceptions, and lists the tools and any models that check the guarantee:
 
 - **test-broker** is [`tautolog test-broker`](../how-to/test-a-broker.md), `KafkaMachine` and `Cluster`. They print the

@@ -20,7 +20,7 @@ LATE_REQUEST = (
     "With version 1 of transactions, a delayed request can break this guarantee "
     "([KAFKA-17754](stateful-test.md#kafka-17754))."
 )
-POWER_CUT = "losses.md#what-a-power-cut-can-still-do"
+POWER_CUT = "power-cuts.md#what-a-power-cut-can-still-do"
 SKIPS_AFTER_POWER_CUT = f"With `--fsync interval`, a consumer can [skip new records after a power cut]({POWER_CUT})."
 REUSED_OFFSETS = "If Kafka has lost records, a worker can [skip new ones](../explanation/workers.md#reused-offsets)."
 STORE_FAILOVER = (
