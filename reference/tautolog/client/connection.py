@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
+import math
 import socket
+import ssl
+import time
 from collections.abc import Callable
 from contextlib import suppress
 from typing import Any
 
 from tautolog.client.errors import InvalidInput
+from tautolog.client.managed import IDLE_MS, USED_LIFETIME
 from tautolog.client.protocol import Api, Session
 from tautolog.net.security.client import ClientSecurity, OldTokenError
 from tautolog.protocol.errors import ProtocolError
@@ -26,6 +30,8 @@ class Connection:
         self._session = Session(client_id)
         self._seconds = connected.gettimeout() or 0.0
         self._throttled_ms = 0
+        self._used_at = time.monotonic()
+        self._expires = math.inf
         try:
             connected.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             if security is not None and security.tls is not None:
@@ -36,6 +42,8 @@ class Connection:
                 with suppress(StopIteration):
                     while True:
                         answer = self.ask(*login.send(answer))
+                if lifetime_ms := getattr(answer, "session_lifetime_ms", 0):
+                    self._expires = time.monotonic() + USED_LIFETIME * lifetime_ms / 1000
         except BaseException:
             self.close()
             raise
@@ -46,6 +54,20 @@ class Connection:
     def detach(self) -> socket.socket:
         """Hand over the socket, which is logged in. The caller closes it."""
         return self._socket
+
+    def is_stale(self) -> bool:
+        """Whether a request would probably be lost: the broker has closed the connection, or it is idle or expires."""
+        if time.monotonic() > min(self._used_at + IDLE_MS / 1000, self._expires):
+            return True
+        try:
+            self._socket.settimeout(0)
+            self._socket.recv(1)  # between two requests, a broker sends nothing but the end
+        except (BlockingIOError, ssl.SSLWantReadError):
+            self._socket.settimeout(self._seconds)
+            return False
+        except OSError:
+            pass
+        return True
 
     def version(self, api: Api) -> int | None:
         """Return the highest version that the caller and the broker know, or None."""
@@ -60,10 +82,12 @@ class Connection:
         # a broker that throttles a client answers at once, and then does not read for that time
         self._socket.settimeout(self._seconds + (self._throttled_ms + getattr(body, "max_wait_ms", 0)) / 1000)
         self._socket.sendall(frame)
+        self._used_at = time.monotonic()
         if getattr(body, "acks", None) == 0:  # such a Produce request gets no response
             return None
         size = self._session.answer_size(receive(self._socket, SIZE_BYTES))
         answer = self._session.answer(receive(self._socket, size))
+        self._used_at = time.monotonic()
         self._throttled_ms = max(0, getattr(answer, "throttle_time_ms", 0))
         return answer
 

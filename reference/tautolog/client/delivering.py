@@ -1,7 +1,8 @@
 """Sends the batches of partition queues over a `Link`, one request at a time. `sending.Sender` runs it in a thread.
 
 The queues decide what a batch contains and what a response means (`partition_queue.py`). Unlike the worker, a command
-has a deadline: a partition whose batch has failed for `delivery.timeout.ms` gives up all its records.
+has a deadline: a partition whose batch has failed for `delivery.timeout.ms` gives up all its records. It meets the
+limits of a managed Kafka as `managed.py` describes.
 """
 
 from __future__ import annotations
@@ -13,10 +14,10 @@ from typing import Final
 
 import attrs
 
-from tautolog.client import partition_queue
+from tautolog.client import managed, partition_queue
 from tautolog.client.cluster import is_temporary
 from tautolog.client.errors import Failed, Unconfirmed
-from tautolog.client.link import Link, NotYet, Unanswered, Unsupported
+from tautolog.client.link import Link, NotYet, ResponseLost, Unanswered, Unsupported
 from tautolog.client.partition_queue import NO_PRODUCER, PartitionQueue, ProducerId
 from tautolog.client.protocol import METADATA, name_of_code
 from tautolog.client.reading.partitions import NOBODY, leaders
@@ -33,8 +34,11 @@ HINT: Final = (
     "`tautolog cluster` and the brokers' logs show more."
 )
 _DENIED: Final = frozenset({ErrorCode.TOPIC_AUTHORIZATION_FAILED, ErrorCode.CLUSTER_AUTHORIZATION_FAILED})
-_FINAL: Final = _DENIED | {ErrorCode.UNSUPPORTED_COMPRESSION_TYPE, ErrorCode.UNSUPPORTED_FOR_MESSAGE_FORMAT}
+_FINAL: Final = _DENIED | managed.REFUSES_COMPRESSION
 """No other batch of the partition would be accepted either."""
+_BEFORE_APPEND: Final = frozenset({ErrorCode.NOT_ENOUGH_REPLICAS, ErrorCode.THROTTLING_QUOTA_EXCEEDED})
+"""The errors that may pass, and after which the batch is certainly not written."""
+_TOO_LARGE: Final = "set max.request.size below it, or send smaller records"
 
 
 @attrs.frozen
@@ -43,6 +47,7 @@ class SendSettings:
 
     acks: int
     codec: Codec
+    is_codec_required: bool
     is_idempotent: bool
     batch_bytes: int
     request_bytes: int
@@ -77,15 +82,21 @@ class Deliverer:
         self._settings = settings
         self._producer = None if settings.is_idempotent else NO_PRODUCER
         self._retries: dict[PartitionQueue, _Retries] = {}
+        self._doubtful: set[PartitionQueue] = set()
+        """The queues whose current batch may be written, although no response has said so."""
+        self._limit = managed.RequestLimit(settings.request_bytes, time.monotonic)
+        self._violations = managed.LastingRefusals(time.monotonic)
+        self._uncompressed: set[str] = set()
+        """The topics that have refused a compressed batch."""
         self._metadata_expires = time.monotonic() + settings.metadata_max_age
 
     def look_up(self, topic: str, *, create: bool) -> bool:
         """Find the leaders of a topic. Return whether it was missing, and the cluster has created it for this call."""
         seconds = self._settings.metadata_timeout
+        code = self._first_error_code(topic)
         deadline = time.monotonic() + seconds
         is_created = False
         while True:
-            code = self._link.retrying(lambda: self._read_leaders([topic])).get(topic)
             if topic in self.leaders:
                 return is_created
             if code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION and create:
@@ -96,6 +107,18 @@ class Deliverer:
                 raise Failed(why)
             if time.monotonic() > deadline:
                 raise Failed(f"{why}, even after {seconds:g} s (max.block.ms)")
+            time.sleep(self._cluster.backoff_seconds)
+            code = self._link.retrying(lambda: self._read_leaders([topic])).get(topic)
+
+    def _first_error_code(self, topic: str) -> int | None:
+        """The first record of a topic waits for a broker that restarts, as long as any later record does."""
+        deadline = time.monotonic() + self._settings.delivery_timeout
+        while True:
+            try:
+                return self._read_leaders([topic]).get(topic)
+            except Unanswered:
+                if time.monotonic() > deadline:
+                    raise
             time.sleep(self._cluster.backoff_seconds)
 
     def _ask_to_create(self, topic: str) -> int:
@@ -126,8 +149,12 @@ class Deliverer:
                 self._read_leaders(list(self.leaders))
                 self._metadata_expires = now + self._settings.metadata_max_age
         leader = self._leader(ready[0])
+        # Without responses, a closed connection is the only sign that a partition has another leader.
+        if self._settings.acks == 0 and self._link.drop_if_stale(leader):
+            self._metadata_expires = now
+            return self._cluster.backoff_seconds
         led = [queue for queue in ready if self._leader(queue) == leader]
-        queues = partition_queue.for_one_request(led, self._settings.request_bytes)
+        queues = partition_queue.for_one_request(led, self._limit.max_bytes)
         for queue in queues:  # the others come first next time
             self.queues[queue] = self.queues.pop(queue)
         try:
@@ -160,9 +187,18 @@ class Deliverer:
         batches = {}
         for queue in queues:
             queue.adopt(self._producer)
-            batches[queue] = queue.next_batch(settings.codec, now_ms, settings.request_bytes)
+            batches[queue] = queue.next_batch(self._codec(queue), now_ms, self._limit.max_bytes)
         request = partition_queue.produce_request(batches, settings.acks, self._link.change_ms)
-        response = self._link.ask(leader, partition_queue.PRODUCE, request, once=True)
+        try:
+            response = self._link.ask(leader, partition_queue.PRODUCE, request, once=True)
+        except ResponseLost as error:
+            self._doubtful.update(queues)
+            size = sum(map(len, batches.values()))
+            if not self._may_be_too_large(leader, size, error):
+                raise
+            self._limit.lower(size)
+            closed = f"broker {leader} has closed the connection for a request of {size} bytes"
+            raise ResponseLost(f"{closed}, which may be above its limit: {_TOO_LARGE}") from None
         if settings.acks == 0:
             results = {(queue.topic, queue.number): PartitionProduceResponse(base_offset=-1) for queue in queues}
         else:
@@ -171,6 +207,15 @@ class Deliverer:
             }
         for queue in queues:
             self._settle(queue, results.get((queue.topic, queue.number)), began)
+
+    def _codec(self, queue: PartitionQueue) -> Codec:
+        return Codec.uncompressed if queue.topic in self._uncompressed else self._settings.codec
+
+    def _may_be_too_large(self, leader: int, size: int, error: ResponseLost) -> bool:
+        """A broker closes the connection without a reason then, but it responds to a small request at once."""
+        if size <= managed.SMALL_BYTES or isinstance(error.__context__, TimeoutError):
+            return False
+        return self._link.maybe(leader, METADATA, MetadataRequest([], allow_auto_topic_creation=False)) is not None
 
     def _new_producer(self, node_id: int, topic: str) -> ProducerId:
         response = self._link.ask(node_id, partition_queue.INIT_PRODUCER_ID, InitProducerIdRequest(None, 2**31 - 1))
@@ -182,15 +227,39 @@ class Deliverer:
 
     def _settle(self, queue: PartitionQueue, result: PartitionProduceResponse | None, began: float) -> None:
         if result is None:
+            self._doubtful.add(queue)
             self._retry(queue, "the response lacks a partition", began)
-        elif result.error_code in _FINAL:
-            self._give_up(queue, self._refusal(queue.topic, result.error_code, result.error_message))
-        elif queue.settle(result.error_code, result.base_offset, result.error_message):
+            return
+        code = result.error_code
+        if code in managed.REFUSES_COMPRESSION and queue.codec != Codec.uncompressed:
+            self._leave_compression(queue, result)
+        elif code in _FINAL:
+            self._give_up(queue, self._refusal(queue.topic, code, result.error_message))
+        elif code == ErrorCode.POLICY_VIOLATION and self._may_be_throttled(queue, began):
+            self._retry(queue, f"{name_of_code(code)}, so the cluster may be throttling", began)
+        elif queue.settle(code, result.base_offset, result.error_message):
             self._retries.pop(queue, None)
+            self._doubtful.discard(queue)
+            if code in partition_queue.WRITTEN:
+                self._violations.note_accepted(queue)
         else:
-            if result.error_code in partition_queue.FORGOTTEN and self._settings.is_idempotent:
+            if code not in _BEFORE_APPEND:
+                self._doubtful.add(queue)
+            if code in partition_queue.FORGOTTEN and self._settings.is_idempotent:
                 self._producer = None  # even if it is another one, it may come from the same earlier cluster
-            self._retry(queue, name_of_code(result.error_code), began)
+            self._retry(queue, name_of_code(code), began)
+
+    def _leave_compression(self, queue: PartitionQueue, result: PartitionProduceResponse) -> None:
+        if self._settings.is_codec_required:
+            refusal = self._refusal(queue.topic, result.error_code, result.error_message)
+            self._give_up(queue, f"{refusal}: it may not accept {queue.codec.name}, so try --compression none")
+        else:
+            self._uncompressed.add(queue.topic)
+            queue.undo_batch()
+
+    def _may_be_throttled(self, queue: PartitionQueue, asked_at: float) -> bool:
+        """A final refusal halves the batch. If an earlier attempt was written, the halves would double its records."""
+        return queue in self._doubtful or not self._violations.is_final(queue, asked_at)
 
     def _retry(self, queue: PartitionQueue, problem: str, began: float) -> None:
         """Repeat the batch after a pause and with new metadata, unless its time is over."""
@@ -203,8 +272,9 @@ class Deliverer:
             self._give_up(queue, f"{self._cluster} did not acknowledge a record in time. {HINT} {last}")
 
     def _give_up(self, queue: PartitionQueue, why: str) -> None:
-        may_be_written = self._retries.pop(queue, None) is not None
-        queue.fail(Unconfirmed(why) if may_be_written else Failed(why))
+        self._retries.pop(queue, None)
+        queue.fail(Unconfirmed(why) if queue in self._doubtful else Failed(why))
+        self._doubtful.discard(queue)
 
     def _refusal(self, topic: str, code: int, message: str | None) -> str:
         if code in _DENIED:

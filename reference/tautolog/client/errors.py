@@ -29,6 +29,10 @@ class Failed(ClientError):  # noqa: N818  # it says what happened
     """The cluster refused a request or did not answer."""
 
 
+class RefusedConfig(Failed):
+    """The cluster does not accept a topic with these configs, but may accept it with others."""
+
+
 class RefusedCertificate(Failed):
     """A broker is running, but the client does not accept its certificate."""
 

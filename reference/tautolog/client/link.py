@@ -219,12 +219,19 @@ class Link:
     def ask(self, node_id: int, api: Api, body: Message, *, once: bool = False) -> Any:
         """Return the answer of a broker. Raises `Unanswered`. `FIRST` can be asked only before `metadata`.
 
-        A broker closes a connection that is idle, or whose login has expired. Then the request is sent again on a new one. This is
-        never done with `once`, nor for `FIRST`, which gets requests that change a cluster.
+        A stale connection is replaced first. If the broker closes one at that very moment, the request is sent again on
+        a new one. This is never done with `once`, nor for `FIRST`, which gets requests that change a cluster.
         """
         answer = self._ask(self._connections, node_id, api, body, once=once)
         self._were_silent.discard(node_id)
         return answer
+
+    def drop_if_stale(self, node_id: int) -> bool:
+        """Close the connection to a broker if the next request would replace it. Return whether that was so."""
+        is_stale = node_id in self._connections and self._connections[node_id].is_stale()
+        if is_stale:
+            self._drop(node_id)
+        return is_stale
 
     def version_used(self, node_id: int, api: Api) -> int:
         """Return the version of the response that `ask` has just returned from this broker."""
@@ -238,6 +245,8 @@ class Link:
         broker = str(self.cluster) if node_id == FIRST else f"broker {node_id} of {self.cluster}"
         if node_id not in self._addresses:
             raise Unanswered(f"{broker} has no known address, so it may be down; see tautolog cluster health")
+        if node_id in connections and connections[node_id].is_stale():
+            connections.pop(node_id).close()
         reused = node_id in connections
         failure = Unanswered
         try:

@@ -102,6 +102,7 @@ class PartitionQueue:
     Attributes:
         is_busy: A request has its batch, or it waits for new metadata.
         failures: The number of failed requests since the last acknowledgement or refusal.
+        codec: The compression of the current batch.
         violates_since: The time of the first POLICY_VIOLATION for the current batch.
 
     """
@@ -110,6 +111,7 @@ class PartitionQueue:
         self.topic, self.number = topic, number
         self.is_busy = False
         self.failures = 0
+        self.codec = codecs.Codec.uncompressed
         self._unknown_errors = 0  # of the current batch
         self.violates_since = math.inf
         self._room = batch_bytes - batch.HEADER_SIZE
@@ -180,6 +182,7 @@ class PartitionQueue:
             producer_epoch=self._epoch if is_idempotent else NO_PRODUCER.epoch,
             base_sequence=self._sequence if is_idempotent else batch.NO_SEQUENCE,
         )
+        self.codec = codec
         self._encoded = bytes(codecs.packed(built, batch.parse(built), codec)[0] if codec else built)
         return self._encoded
 
@@ -213,6 +216,10 @@ class PartitionQueue:
         else:
             (entry,) = self._give_up_batch()
             entry.delivery.refuse(entry, code, message)
+
+    def undo_batch(self) -> None:
+        """Let `next_batch` encode the current records again. Call this only if Kafka has written none of them."""
+        self._put_back(self._give_up_batch())
 
     def drop_abandoned_batch(self) -> None:
         """Do not repeat a batch for which no call waits. It may be the cause of the failure, and would then block the partition for ever."""

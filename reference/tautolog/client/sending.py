@@ -24,12 +24,12 @@ from contextlib import contextmanager
 from functools import cached_property
 from typing import Any, Final
 
-from tautolog.client import partitioners
+from tautolog.client import managed, partitioners
 from tautolog.client.cluster import Cluster
 from tautolog.client.delivering import ALL, HINT, Deliverer, SendSettings
 from tautolog.client.errors import Failed, Unconfirmed
 from tautolog.client.link import CHANGE_MS, Link
-from tautolog.client.partition_queue import REQUEST_BYTES, PartitionQueue, QueuedRecord, size_in_batch
+from tautolog.client.partition_queue import PartitionQueue, QueuedRecord, size_in_batch
 from tautolog.client.reading.partitions import NOBODY
 from tautolog.client.records import NewRecord
 from tautolog.protocol.errors import ErrorCode
@@ -59,19 +59,22 @@ def sender(
     acks: int = ALL,
     is_idempotent: bool = True,
     codec: Codec = Codec.uncompressed,
+    is_codec_required: bool = False,
     on_acknowledged: OnAcknowledged | None = None,
     on_created: Callable[[str, int], None] | None = None,
 ) -> Iterator[Sender]:
     """Open a sender. At the end it drops the records that still wait, so call `flush` or `finish` in the block.
 
     Only with `on_created` may the cluster create a missing topic. It gets the name and the number of partitions.
+    A topic that refuses the `codec` gets its records without compression, unless the user has required it.
     """
     settings = SendSettings(
         acks=acks,
         codec=codec,
+        is_codec_required=is_codec_required,
         is_idempotent=is_idempotent and acks != 0,
         batch_bytes=cluster.use("batch.size", BATCH_BYTES),
-        request_bytes=cluster.use("max.request.size", REQUEST_BYTES),
+        request_bytes=cluster.use("max.request.size", managed.SAFE_REQUEST_BYTES),
         linger=cluster.use("linger.ms", 5) / 1000,
         delivery_timeout=cluster.use("delivery.timeout.ms", DELIVERY_MS) / 1000,
         # An application may never wait, and send again later. A command has to wait for its first metadata.
@@ -152,6 +155,11 @@ class Sender:
         self._topics: dict[str, _OpenTopic] = {}
         self._window_bytes = 0
         self._link = Link(cluster, CHANGE_MS)
+        try:
+            self._link.metadata([])  # a missing login shows now, and not with a first record that may come much later
+        except BaseException:
+            self._link.close()
+            raise
         self._deliverer = Deliverer(self._link, settings)
         # The two threads share these.
         self._link_lock = threading.Lock()

@@ -14,10 +14,9 @@ from typing import Any
 from aiokafka import AIOKafkaConsumer
 
 from tautolog.client import partitioners
+from tautolog.client.managed import IDLE_MS, SMALL_BYTES
 from tautolog.worker.connections import kafka
-from tautolog.worker.connections.connection import IDLE_MS
 from tautolog.worker.connections.credentials import Credentials
-from tautolog.worker.connections.limits import SMALL_BYTES
 from tautolog.worker.errors import UsageError
 from tautolog.worker.options import Options
 

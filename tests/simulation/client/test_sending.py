@@ -105,6 +105,7 @@ def test_refusal_ends_only_its_topic_and_no_record_overtakes_it(world):
 
 @calm
 def test_sender_gives_up_at_its_deadline_and_then_sends_nothing(world):
+    """No request has left, so the outcome is known."""
     kafka = world.kafka(1, {"orders": 2})
     warnings = []
     cluster = client(kafka, **{"delivery.timeout.ms": "20000"})
@@ -113,16 +114,32 @@ def test_sender_gives_up_at_its_deadline_and_then_sends_nothing(world):
         sender.send("orders", numbered(0, partition=0))
         sender.flush()
         kafka.brokers[0].kill()
+        time.sleep(1)
         began = time.monotonic()
         for partition in (0, 1):
             sender.send("orders", numbered(1, partition=partition))
-        with pytest.raises(Unconfirmed, match="did not acknowledge a record in time"):
+        with pytest.raises(Failed, match="did not acknowledge a record in time") as failure:
             sender.finish()
+    assert not isinstance(failure.value, Unconfirmed)
     assert 20 <= time.monotonic() - began < 30
     assert [text.startswith("still waiting") for text in warnings] == [True]
     kafka.brokers[0].restart()
     time.sleep(10)
     assert numbers(kafka, "orders") == [0]
+
+
+@calm
+def test_outcome_is_unknown_if_a_response_was_lost_before_the_deadline(world):
+    kafka = world.kafka(1, {"orders": 1})
+    with sending.sender(client(kafka, **{"delivery.timeout.ms": "8000"})) as sender:
+        sender.send("orders", numbered(0))
+        sender.flush()
+        release = hold_responses(world, kafka.brokers[0])
+        sender.send("orders", numbered(1))
+        with pytest.raises(Unconfirmed, match="did not acknowledge a record in time"):
+            sender.finish()
+    release()
+    assert numbers(kafka, "orders") == [0, 1]
 
 
 @calm

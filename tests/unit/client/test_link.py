@@ -31,7 +31,10 @@ class TwoBrokers(Cluster):
 
     def connection(self, address, _answer_ms):
         return SimpleNamespace(
-            version=lambda api: api.highest, ask=lambda key, *_: self._answer(address[1], key), close=lambda: None
+            version=lambda api: api.highest,
+            ask=lambda key, *_: self._answer(address[1], key),
+            close=lambda: None,
+            is_stale=lambda: False,
         )
 
     def _answer(self, node_id, key):

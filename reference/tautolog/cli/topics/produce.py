@@ -90,7 +90,12 @@ def produce(
         outgoing = (record._replace(partition=partition) for record in outgoing)
     is_idempotent = cluster.use("enable.idempotence", default=True)
     with sending.sender(
-        cluster, acks=ACKS[acks], is_idempotent=is_idempotent, codec=codec, on_created=_report_creation
+        cluster,
+        acks=ACKS[acks],
+        is_idempotent=is_idempotent,
+        codec=codec,
+        is_codec_required=True,
+        on_created=_report_creation,
     ) as sender:
         try:
             try:

@@ -8,9 +8,9 @@ from contextlib import suppress
 from typing import Any, Final
 from uuid import UUID
 
-from tautolog.client import positions
+from tautolog.client import managed, positions
 from tautolog.client.admin.configs import DESCRIBE_CONFIGS, TOPIC
-from tautolog.client.errors import InvalidInput
+from tautolog.client.errors import InvalidInput, RefusedConfig
 from tautolog.client.link import Link, Unanswered
 from tautolog.client.outcomes import Outcomes, of_partitions
 from tautolog.client.protocol import CREATE_TOPICS, Api
@@ -132,10 +132,27 @@ def create_topic(
         CREATE_TOPICS, CreateTopicsRequest([wanted], link.change_ms, validate_only), lambda answer: answer.topics
     )
     (made,) = results
+    if made.error_code in managed.REFUSES_CONFIG:
+        raise RefusedConfig(link.cluster.refusal(f"topic {name}", made.error_code, made.error_message))
     link.cluster.check(f"topic {name}", made)
     if not validate_only:
         _wait_for_leaders(link, name)
     return made
+
+
+def create_with_longest_retention(
+    link: Link, name: str, partitions: int | None, replication_factor: int | None, configs: dict[str, str]
+) -> dict[str, str]:
+    """Create a topic, with a shorter `retention.ms` if the cluster has a maximum. Return the configs that it has got."""
+    refusals = []
+    for attempt in managed.with_shorter_retentions(configs):
+        try:
+            create_topic(link, name, partitions, replication_factor, attempt)
+        except RefusedConfig as error:
+            refusals.append(error)
+        else:
+            return attempt
+    raise refusals[-1]
 
 
 def _wait_for_leaders(link: Link, name: str) -> None:

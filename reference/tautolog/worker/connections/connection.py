@@ -28,6 +28,7 @@ import time
 from collections.abc import Mapping
 from typing import Any, NamedTuple
 
+from tautolog.client.managed import IDLE_MS, USED_LIFETIME
 from tautolog.client.protocol import Api, Session, name_of_code
 from tautolog.common.oauth import OAuthToken
 from tautolog.protocol.errors import ProtocolError
@@ -43,11 +44,6 @@ from tautolog.worker.connections.tokens import tokens_of
 
 BUFFER_BYTES = 2**20
 LONGEST_THROTTLE_SECONDS = 300.0
-IDLE_MS = 30_000
-"""The default of `connections_max_idle_ms`. NATs and load balancers forget an idle connection without telling its ends,
-some after a minute. The next request would wait for its whole timeout, which is longer than a session of the group."""
-USED_LIFETIME = 0.85
-"""A login is used for this share of its lifetime, so that the last request arrives in time."""
 LOGIN_TRIES = 4
 """Above a broker's connection rate, a login is repeated after a second or two, as Amazon MSK advises."""
 SASL_AUTHENTICATE = Api(api_keys.SASL_AUTHENTICATE, 0, 1)

@@ -16,14 +16,13 @@ from itertools import combinations
 from typing import NamedTuple
 
 from aiokafka.errors import (
-    InvalidConfigurationError,
     InvalidReplicationFactorError,
     InvalidTopicError,
     KafkaError,
-    PolicyViolationError,
 )
 
 from tautolog.client.inheritance import SIZE, Safety, inherited
+from tautolog.client.managed import REFUSES_CONFIG
 from tautolog.worker.connections import kafka
 from tautolog.worker.connections.admin import Admin
 from tautolog.worker.connections.cluster import KnownCluster
@@ -116,13 +115,15 @@ async def _create(admin: Admin, topic: Wanted) -> str:
             configs = {name: value for name, value in topic.wished.items() if name not in without}
             try:
                 await admin.create_topic(topic.name, topic.partitions, {**topic.needed, **configs}, topic.replicas)
-            except (PolicyViolationError, InvalidConfigurationError) as error:
-                refusals.append(error)
-                continue
             except InvalidTopicError:
                 if topic.other_name is None:
                     raise
                 return await _create(admin, topic._replace(name=topic.other_name, other_name=None))
+            except KafkaError as error:
+                if getattr(error, "errno", None) not in REFUSES_CONFIG:  # only a broker's errors have a code
+                    raise
+                refusals.append(error)
+                continue
             if without:
                 log.warning(
                     "topic %s was created with the cluster's default %s, because the first attempt was refused: %s",

@@ -10,7 +10,7 @@ new producer could write the records twice.
 | has no such topic, and does not create it | raises `MissingTopicError` |
 | denies the permission | raises one of `DENIED` |
 | refuses a record when it is alone in its batch | raises `RecordRefusedError` |
-| returns POLICY_VIOLATION | the same, if that lasts (`limits.py`) |
+| returns POLICY_VIOLATION | the same, if that lasts (`client/managed.py`) |
 
 It also raises `RecordRefusedError` for a record above `max_request_size`.
 """
@@ -29,6 +29,7 @@ from typing import Any, cast
 import attrs
 from aiokafka.errors import KafkaError
 
+from tautolog.client.managed import LastingRefusals, RequestLimit
 from tautolog.client.partition_queue import (
     FORGOTTEN,
     INIT_PRODUCER_ID,
@@ -47,13 +48,7 @@ from tautolog.protocol.messages.init_producer_id import InitProducerIdRequest
 from tautolog.protocol.records.codecs import Codec
 from tautolog.worker.connections.cluster import GRACE_SECONDS, WARN_SECONDS, KnownCluster
 from tautolog.worker.connections.delivery import Delivery, OnRefused, OnWritten
-from tautolog.worker.connections.limits import (
-    MIN_RETRY_SECONDS,
-    TOO_LARGE,
-    LastingRefusals,
-    RequestLimit,
-    may_be_too_large,
-)
+from tautolog.worker.connections.limits import TOO_LARGE, may_be_too_large
 from tautolog.worker.connections.refusals import (
     DENIED,
     DisconnectedError,
@@ -101,8 +96,8 @@ class Producer:
         self._queues: dict[tuple[str, int], PartitionQueue] = {}
         self._unfinished: dict[PartitionQueue, None] = {}
         self._busy_nodes: set[int] = set()
-        self._limit = RequestLimit(min(REQUEST_BYTES, settings["max_request_size"]))
-        self._violations = LastingRefusals()
+        self._limit = RequestLimit(min(REQUEST_BYTES, settings["max_request_size"]), self._loop.time)
+        self._violations = LastingRefusals(self._loop.time)
         self._tasks: dict[asyncio.Task[Any], None] = {}
         self._timer: asyncio.TimerHandle | None = None
         self._is_woken = False
@@ -378,7 +373,7 @@ class Producer:
 
     def _settle(self, queue: PartitionQueue, code: int, base_offset: int, asked_at: float) -> bool:
         """Act on the response to a batch. Return whether the next batch may follow at once."""
-        if code == ErrorCode.POLICY_VIOLATION and not self._is_final(queue, asked_at):
+        if code == ErrorCode.POLICY_VIOLATION and not self._violations.is_final(queue, asked_at):
             self.problem = f"{describe(topic_error(code, queue.topic))}, and may be throttling"
             return False
         if code == ErrorCode.TOPIC_AUTHORIZATION_FAILED:
@@ -392,18 +387,6 @@ class Producer:
             return False
         elif code in WRITTEN:
             self._violations.note_accepted(queue)
-        return True
-
-    def _is_final(self, queue: PartitionQueue, asked_at: float) -> bool:
-        """Note a POLICY_VIOLATION, and decide whether it is like any other refusal of the batch."""
-        queue.violates_since = min(queue.violates_since, self._loop.time())
-        if not self._violations.has_lasted(queue, queue.topic, asked_at):
-            return False
-        if queue.can_split:
-            return True
-        if asked_at - queue.violates_since < MIN_RETRY_SECONDS:
-            return False
-        self._violations.note_final(queue.topic)
         return True
 
     async def _recover(self, queue: PartitionQueue) -> None:

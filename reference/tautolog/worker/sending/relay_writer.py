@@ -13,6 +13,7 @@ from typing import Protocol
 from aiokafka.errors import KafkaError
 from attrs import Factory, define
 
+from tautolog.client.managed import RequestLimit
 from tautolog.client.partition_queue import OF_RECORD, PRODUCE
 from tautolog.client.partitioners import partition_of_key
 from tautolog.client.protocol import name_of_code
@@ -22,7 +23,7 @@ from tautolog.protocol.records import batch, codecs, record
 from tautolog.worker.clock import now_ms
 from tautolog.worker.connections.cluster import ASK_SECONDS, KnownCluster
 from tautolog.worker.connections.kafka import MAX_REQUEST_BYTES
-from tautolog.worker.connections.limits import RequestLimit, may_be_too_large
+from tautolog.worker.connections.limits import may_be_too_large
 from tautolog.worker.connections.refusals import AnswerError, describe, topic_error
 from tautolog.worker.store.outbox import Row
 
@@ -98,7 +99,7 @@ class RelayWriter:
         self._codec = codecs.Codec[cluster.settings.get("compression_type") or "uncompressed"]
         self._now = asyncio.get_running_loop().time
         self._fresh_until = 0.0
-        self._limit = RequestLimit(cluster.settings["max_request_size"])
+        self._limit = RequestLimit(cluster.settings["max_request_size"], self._now)
         self._slow_nodes: set[int] = set()
         self._turn = 0
 

@@ -4,7 +4,7 @@ If Kafka refuses a record, for example because it is too large, its message beco
 unless the record names its message. It takes about 0.2 seconds to find each such record.
 A dead letter that Kafka refuses gets a smaller form. If only several records together are too large, they are sent one by one.
 If a topic takes no record now, only the partitions with records for it pause (`partition/pauses.py`). They also do
-while a refusal may pass (`connections/limits.py`).
+while a refusal may pass (`client/managed.py`).
 
 Each partition has its own transactional producer, because its id fences earlier owners: when a worker opens the partition, Kafka
 aborts the open transaction of the worker before it, and refuses its later ones. After that, the committed offset cannot change.
@@ -33,13 +33,14 @@ from aiokafka.errors import (
     UnknownTopicOrPartitionError,
 )
 
+from tautolog.client.managed import MIN_RETRY_SECONDS, LastingRefusals, RequestLimit
 from tautolog.client.partition_queue import OF_RECORD, RECORD_BYTES
 from tautolog.common import descriptors
 from tautolog.protocol.errors import ErrorCode
 from tautolog.worker.connections import kafka
 from tautolog.worker.connections.cluster import KnownCluster
 from tautolog.worker.connections.failover import until_fenced
-from tautolog.worker.connections.limits import MIN_RETRY_SECONDS, LastingRefusals, RequestLimit
+from tautolog.worker.connections.limits import loop_time
 from tautolog.worker.connections.refusals import DENIED, DisconnectedError, describe
 from tautolog.worker.dead_letters import one_line
 from tautolog.worker.message import DeadLetter, Form, Record
@@ -105,8 +106,8 @@ class Transactions:
         self._failed = failed
         self._refused = refused
         self._warned = False
-        self._limit = RequestLimit(max_request_bytes)
-        self._violations = LastingRefusals()
+        self._limit = RequestLimit(max_request_bytes, loop_time)
+        self._violations = LastingRefusals(loop_time)
         self._producers: dict[TopicPartition, AIOKafkaProducer] = {}
 
     async def open(self, partitions: Collection[TopicPartition]) -> None:
