@@ -24,6 +24,7 @@ from tautolog.net.server.node import Driver, Fsync
 from tautolog.net.server.ports import Clock, Disk, Network
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages._base import Message
+from tautolog.protocol.records.batch import batches
 from tautolog.protocol.records.record import build, records
 from tautolog.sim import requests
 from tautolog.sim.choices import Seeded
@@ -206,10 +207,12 @@ class Node:
         def take(start: int, part: Any) -> dict[int, bytes | None] | None:
             new = [record for record in records(part.records or b"") if record.offset >= start]
             found.update({record.offset: None if record.value is None else bytes(record.value) for record in new})
-            if new and new[-1].offset + 1 < part.high_watermark:  # a response ends with its segment, or after 1 MiB
-                self._clock.call_later(0, partial(read, new[-1].offset + 1))
-                return None
-            return found
+            following = max((batch.next_offset for batch in batches(part.records or b"")), default=start)
+            if following >= part.high_watermark:
+                return found
+            # A response ends with its segment or after 1 MiB, and has no records while the disk is slow.
+            self._clock.call_later(0 if following > start else 1, partial(read, following))
+            return None
 
         read(index(offset))
         return response

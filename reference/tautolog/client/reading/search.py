@@ -4,11 +4,13 @@ A search reads forward from a position, or backward from the end. It joins no gr
 several partitions are merged by their time. A page ends when it is full or when its time is over. It returns the ranges of offsets
 that are left, and the next page continues there. So all pages together have each matching record exactly once,
 unless a page has `problems`.
+
+Only the offsets of a batch prove that those before it have no records. A response without records proves nothing: the
+broker may still be reading them from its disk or its object store. So the search asks again.
 """
 
 from __future__ import annotations
 
-import contextlib
 import math
 import time
 from collections import deque
@@ -24,6 +26,7 @@ from tautolog.client.link import Link
 from tautolog.client.positions import Position
 from tautolog.client.protocol import EARLIEST, LATEST
 from tautolog.client.reading import partitions
+from tautolog.client.reading.fetching import hidden_by_transaction
 from tautolog.client.schemas.decoder import Decoded, Decoder
 from tautolog.client.schemas.registry import RegistryFailed, Undecodable
 from tautolog.common.text import count
@@ -38,6 +41,9 @@ from tautolog.protocol.topic_partition import TopicPartition
 
 PAGE: Final = 50
 SECONDS: Final = 3.0
+STALL_SECONDS: Final = 15.0
+"""A search fails if it gets no batch at all within this time."""
+PAUSE_SECONDS: Final = 0.05
 AT_ONCE: Final = 200
 """The number of partitions in one fetch."""
 FETCH_BYTES, PARTITION_BYTES = 2 << 20, 256 << 10
@@ -157,6 +163,7 @@ class Search:
     def page(self, seconds: float = SECONDS) -> Page:
         """Read until the page is full. After `seconds`, stop as soon as any offsets are done."""
         deadline, before = time.monotonic() + seconds, self._left()
+        progressed_at = time.monotonic()
         waiting = deque(sorted(self._scans.values(), key=lambda scan: scan.leader))
         for scan in waiting:
             self._next_window(scan)
@@ -164,7 +171,12 @@ class Search:
             asked = [waiting.popleft()]
             while waiting and waiting[0].leader == asked[0].leader and len(asked) < AT_ONCE:
                 asked.append(waiting.popleft())
-            self._fetch(asked)
+            if self._fetch(asked):
+                progressed_at = time.monotonic()
+            elif self._left() < before:
+                time.sleep(PAUSE_SECONDS)  # the deadline ends this wait, and the page keeps what it has
+            else:
+                _pause(progressed_at, self._query.topic, asked[0].index, asked[0].position)
             waiting += filter(self._continues, [*asked[1:], asked[0]])  # only the first one gets a large batch
             if time.monotonic() > deadline and self._left() < before:
                 break
@@ -230,20 +242,25 @@ class Search:
         scan.position = max(scan.low, scan.high - scan.width) if self._backward else scan.low
         scan.matches = deque(maxlen=PAGE + 1)
 
-    def _fetch(self, asked: list[_Scan]) -> None:
+    def _fetch(self, asked: list[_Scan]) -> bool:
+        """Return whether any partition has advanced or finished."""
+        has_progress = False
         wanted = [FetchPosition(self._query.topic, scan.index, scan.position, PARTITION_BYTES) for scan in asked]
         for data in _fetch(self._link, asked[0].leader, wanted):
             scan = self._scans[data.partition_index]
             if data.error_code:  # retention has deleted the records; the next page asks for the new start
                 scan.finished = True
             if scan.finished:
+                has_progress = True
                 continue
             before = scan.position
             self._read(scan, data)
-            if scan.position == before and scan is asked[0]:  # compaction has removed the remaining records
-                scan.position = scan.high
+            if scan.position == before:
+                continue
+            has_progress = True
             if not self._backward or scan.position >= scan.high:
                 self._merge(scan)
+        return has_progress
 
     def _read(self, scan: _Scan, data: PartitionData) -> None:
         """Collect the matches from `position` on."""
@@ -328,13 +345,33 @@ def whole(link: Link, topic: str, places: Iterable[tuple[int, int]]) -> Iterator
     """Yield the uncut records at these partitions and offsets, if they exist. Raises `Failed`."""
     leaders = partitions.leaders(link.metadata([topic]))
     for index, offset in sorted(place for place in places if (topic, place[0]) in leaders):
-        wanted = FetchPosition(topic, index, offset, 1)  # the first batch is always whole
-        (data,) = _fetch(link, leaders[topic, index], [wanted])
+        data = _fetch_at(link, leaders[topic, index], FetchPosition(topic, index, offset, 1))  # one whole batch
         for batch, visible in _batches(data):
-            with contextlib.suppress(RecordsError):
+            try:
                 for record in batch_records(data.records or b"", batch) if visible else ():
                     if record.offset == offset:
                         yield Found(topic, index, *record, len(record.value or b""), cut=False)
+            except RecordsError as error:
+                raise Failed(f"partition {index} is unreadable at offset {batch.base_offset}: {error}") from None
+
+
+def _fetch_at(link: Link, leader: int, wanted: FetchPosition) -> PartitionData:
+    """Return a response that has records, or whose offsets show that the position is outside the log."""
+    began = time.monotonic()
+    while True:
+        (data,) = _fetch(link, leader, [wanted])
+        if data.records or data.error_code or wanted.offset >= data.high_watermark:
+            return data
+        if 0 <= data.last_stable_offset <= wanted.offset:
+            raise Failed(hidden_by_transaction(wanted.topic, {wanted.partition: data.last_stable_offset}))
+        _pause(began, wanted.topic, wanted.partition, wanted.offset)
+
+
+def _pause(since: float, topic: str, index: int, offset: int) -> None:
+    """Wait before the next fetch. Raises `Failed` if there has been no batch for too long."""
+    if time.monotonic() > since + STALL_SECONDS:
+        raise Failed(f"{topic}:{index} returned no record at offset {offset} for {STALL_SECONDS:g} s: try again")
+    time.sleep(PAUSE_SECONDS)
 
 
 def _fetch(link: Link, leader: int, wanted: list[FetchPosition]) -> list[PartitionData]:

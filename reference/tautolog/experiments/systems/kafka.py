@@ -118,10 +118,13 @@ class KafkaClient(Client):
     def read(self, count: int) -> None:
         """Fetch from offset 0 on. The rest of an incomplete batch is fetched again."""
         offset = 0
+        progressed_at = time.monotonic()
         while offset < count:
             found = self._fetch(offset)
             batches = len(found.records or b"") // len(self._batch)
-            if found.error_code or not batches:
+            if batches:
+                progressed_at = time.monotonic()
+            elif found.error_code or time.monotonic() > progressed_at + TIMEOUT_S:  # a slow disk sends no records
                 raise OSError(f"there are no messages at offset {offset}: error {found.error_code}")
             offset += batches * self.together
 
