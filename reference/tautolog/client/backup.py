@@ -14,7 +14,6 @@ from __future__ import annotations
 
 import os
 import tempfile
-import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -32,13 +31,8 @@ from tautolog.client.protocol import EARLIEST, LATEST
 from tautolog.client.reading.fetching import Fetched, TopicReader
 from tautolog.client.reading.partitions import all_offsets, of_topic
 from tautolog.common.durable import full_sync, sync_name
-from tautolog.protocol.topic_partition import TopicPartition
 
 MAX_PASSES: Final = 5
-TRANSACTION_SECONDS: Final = 120.0
-"""Within this time, a cluster aborts the transaction of a crashed producer that has the default timeout of 60 s."""
-NOTICE_SECONDS: Final = 3.0
-POLL_SECONDS: Final = 0.2
 OF_RECORDS: Final = frozenset(
     {
         "cleanup.policy",
@@ -116,7 +110,7 @@ def _records(link: Link, header: Header, topic_id: str | None) -> Iterator[Fetch
     is_compacted = "compact" in (header.inherited | header.configs).get("cleanup.policy", "")
     starts = by_index(all_offsets(link, [(topic, index) for index in range(header.partitions)], EARLIEST))
     for _ in range(MAX_PASSES):
-        ends = _decided_ends(link, [(topic, index) for index in starts])
+        ends = by_index(all_offsets(link, [(topic, index) for index in starts], LATEST))
         reader = TopicReader(link, topic, ends, committed=True, unreadable=_damaged)
         yield from reader.read(starts)
         # With `compact,delete`, retention can also take the old value of a key whose new one lies behind the end.
@@ -132,30 +126,6 @@ def _records(link: Link, header: Header, topic_id: str | None) -> Iterator[Fetch
             )
     if id_of(of_topic(link, topic)) != topic_id:
         raise Failed(f"topic {topic} was deleted and created again during the backup")
-
-
-def _decided_ends(link: Link, partitions: list[TopicPartition]) -> dict[int, int]:
-    """Return the present ends of these partitions, as soon as each transaction before them has ended."""
-    ends = all_offsets(link, partitions, LATEST)
-    began = time.monotonic()
-    has_warned = False
-    while True:
-        stable = all_offsets(link, partitions, LATEST, committed=True)
-        partitions = [partition for partition in partitions if stable[partition] < ends[partition]]
-        if not partitions:
-            return by_index(ends)
-        topic, index = partitions[0]
-        transaction = f"the open transaction at offset {stable[topic, index]} of partition {index} of {topic}"
-        seconds = time.monotonic() - began
-        if seconds > TRANSACTION_SECONDS:
-            raise Failed(
-                f"{transaction} has not ended within {TRANSACTION_SECONDS:g} s, and hides the later records: "
-                "see tautolog transaction list"
-            )
-        if seconds > NOTICE_SECONDS and not has_warned:
-            has_warned = True
-            link.cluster.warn(f"waiting for {transaction}")
-        time.sleep(POLL_SECONDS)
 
 
 def _damaged(error: ClientError) -> NoReturn:

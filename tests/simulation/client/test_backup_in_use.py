@@ -120,8 +120,8 @@ def test_backup_waits_for_a_transaction_that_hides_committed_records(world, monk
         while_saving(monkeypatch, lambda record: write(cluster, [b"later"]))  # an aborted batch causes no second pass
         assert [record.key for record in saved(cluster)] == KEYS
     else:
-        monkeypatch.setattr(backup, "TRANSACTION_SECONDS", 10)
-        with pytest.raises(Failed, match="the open transaction at offset 0 of partition 0 of t has not ended"):
+        monkeypatch.setattr(fetching, "TRANSACTION_SECONDS", 10)
+        with pytest.raises(Failed, match="after 10 s, because an open transaction hides t:0 from offset 0 on"):
             saved(cluster)
 
 

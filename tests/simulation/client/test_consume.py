@@ -32,9 +32,10 @@ def write(cluster, *values, partition=0):
             sender.finish()
 
 
-def transact(kafka, outcomes):
+def transact(kafka, outcomes, timeout_ms=60_000):
     """Write each value in a transaction of its own. None leaves it open."""
-    producer = Producer({"bootstrap.servers": kafka.bootstrap, "transactional.id": "t"})
+    config = {"bootstrap.servers": kafka.bootstrap, "transactional.id": "t", "transaction.timeout.ms": timeout_ms}
+    producer = Producer(config)
     producer.init_transactions()
     for value, commits in outcomes.items():
         producer.begin_transaction()
@@ -43,6 +44,17 @@ def transact(kafka, outcomes):
         if commits is not None:
             (producer.commit_transaction if commits else producer.abort_transaction)()
     time.sleep(1)  # for the last marker
+
+
+def consumed(kafka, *options):
+    """Return the printed values, the warnings, and the reason of a failure."""
+    sys.stdout, sys.stderr = io.TextIOWrapper(out := io.BytesIO()), io.StringIO()
+    failure = None
+    try:
+        consume.main(["t", "--bootstrap", kafka.bootstrap, *options], standalone_mode=False)
+    except Failed as error:
+        failure = error.message
+    return out.getvalue().decode().split(), sys.stderr.getvalue(), failure
 
 
 def follow(reader, seconds):
@@ -59,9 +71,9 @@ def test_only_committed_records_are_printed_and_counted(world):
     transact(kafka, {"a": True, "b": True, "x": False, "y": False, "c": True, "z": False})
 
     def printed(*options):
-        sys.stdout = io.TextIOWrapper(out := io.BytesIO())
-        consume.main(["t", "--bootstrap", kafka.bootstrap, *options], standalone_mode=False)
-        return "".join(out.getvalue().decode().split())
+        values, _, failure = consumed(kafka, *options)
+        assert failure is None
+        return "".join(values)
 
     assert printed() == "abc"
     assert [printed("--from", f"-{count}") for count in (0, 1, 2, 3, 4, 99)] == ["", "c", "bc", "abc", "abc", "abc"]
@@ -70,15 +82,32 @@ def test_only_committed_records_are_printed_and_counted(world):
         assert groups.reset(link, "g", [("t", 0)], positions.parse("-2", ""), dry_run=True).after == {("t", 0): 2}
 
 
+@pytest.mark.parametrize(
+    ("options", "expected"),
+    [((), "abc"), (("--from", "4"), "c"), (("--from", "-1"), "c"), (("--group", "g"), "abc")],
+    ids=["all", "offset", "last", "group"],
+)
 @calm
-def test_open_transaction_that_hides_records_is_named(world):
-    kafka, warnings = world.kafka(1, {"t": 1}), []
+def test_records_behind_an_open_transaction_are_printed_when_it_ends(world, options, expected):
+    kafka = world.kafka(1, {"t": 1})
     transact(kafka, {"a": True, "open": None})
+    write(client(kafka, []), "b", "c")
+    values, warnings, failure = consumed(kafka, *options)
+    assert (values, failure) == (list(expected), None)
+    assert warnings.count("waiting up to 120 s, because an open transaction hides t:0 from offset 2 on") == 1
+
+
+@calm
+def test_open_transaction_that_does_not_end_is_named(world):
+    kafka, warnings = world.kafka(1, {"t": 2}), []
+    transact(kafka, {"a": True, "open": None}, timeout_ms=900_000)
     write(client(kafka, []), "b")
-    sys.stdout, sys.stderr = io.TextIOWrapper(out := io.BytesIO()), io.StringIO()
-    consume.main(["t", "--bootstrap", kafka.bootstrap], standalone_mode=False)
-    assert out.getvalue() == b"a\n"
-    assert "an open transaction hides t:0 from offset 2 on" in sys.stderr.getvalue()
+    assert consumed(kafka, "--max", "1") == (["a"], "", None)
+    assert consumed(kafka, "--partition", "1") == ([], "", None)
+    write(client(kafka, []), "other", partition=1)
+    values, _, failure = consumed(kafka)
+    assert sorted(values) == ["a", "other"]
+    assert "incomplete after 120 s, because an open transaction hides t:0 from offset 2 on" in failure
     with connect(client(kafka, warnings)) as link:
         reader = TopicReader(link, "t", None, committed=True, unreadable=pytest.fail)
         reader.positions = {0: 0}

@@ -23,7 +23,7 @@ from tautolog.client.cluster import Cluster
 from tautolog.client.errors import ClientError, Failed, InvalidInput, Warn
 from tautolog.client.link import CHANGE_MS, connect
 from tautolog.client.protocol import LATEST
-from tautolog.client.reading.fetching import METADATA_SECONDS, Fetched, Gaps, TopicReader, hidden_by_transaction
+from tautolog.client.reading.fetching import METADATA_SECONDS, Fetched, Gaps, HiddenRecords, TopicReader
 from tautolog.client.reading.member import Member
 from tautolog.client.reading.partitions import all_offsets
 from tautolog.client.reading.tails import first_to_read
@@ -67,7 +67,7 @@ BUFFER_BYTES: Final = 64 << 10
     type=click.Choice(["read_uncommitted", "read_committed"]),
     default="read_committed",
     show_default=True,
-    help="With read_committed, skip aborted records, and stop before the first open transaction.",
+    help="With read_committed, skip aborted records, and wait for open transactions.",
 )
 @registry_option
 @cluster_options
@@ -86,6 +86,9 @@ def consume(
     schema_registry: str | None,
 ) -> None:
     """Print the committed records of TOPIC up to its current end, or indefinitely with --follow.
+
+    An open transaction hides all later records of its partition. Without --follow, the command waits up to two minutes
+    for the transactions that were open at its start, and then exits with code 1.
 
     With --schema-registry, keys and values that reference a schema are printed as JSON. A value that does not match its schema is
     printed undecoded, and the exit code is 64. If the registry is down, the command stops before the record with exit code 1, or waits
@@ -108,9 +111,11 @@ def consume(
         with sigterm_as_ctrl_c(), ExitStack() as stack:  # a member must leave its group
             link = stack.enter_context(connect(cluster, CHANGE_MS))
             partitions = positions.partitions_of(link, topic, wanted)
-            written = all_offsets(link, partitions, LATEST)  # before `ends`, so that new records do not look hidden
-            starts, ends = positions.bounds(link, partitions, committed=committed)
-            begins = first_to_read(link, position, starts, ends, committed=committed)
+            starts, ends = positions.bounds(link, partitions)
+            if position.kind == "latest":  # the records of an open transaction are still to come
+                begins = all_offsets(link, partitions, LATEST, committed=committed)
+            else:
+                begins = first_to_read(link, position, starts, ends, committed=committed, waits=not follow)
             if group is not None and wanted:
                 begins.update(committed_offsets(link, group, partitions))
             last = None if follow else positions.by_index(ends)
@@ -127,12 +132,11 @@ def consume(
             else:
                 member.join(positions.by_index(begins))
             _print(fetcher, member, write, cluster.warn, follow=follow)
-        stops = {index: end for (_, index), end in ends.items() if end < written[topic, index]}
-        if not write.full and (hidden := {index: stops[index] for index in fetcher.positions if index in stops}):
-            cluster.warn(f"{hidden_by_transaction(topic, hidden)}, or add --isolation read_uncommitted")
         gaps.fail_if_any()
         if decoding is not None:
             decoding.fail_if_any()
+    except HiddenRecords as error:
+        raise Failed(f"{error.message}, or add --isolation read_uncommitted") from None
     except KeyboardInterrupt:
         write.flush()
         if not follow:  # the output is incomplete

@@ -34,6 +34,13 @@ METADATA_SECONDS: Final = 5.0
 """A read without end looks this often for changes of its topic."""
 WAIT_SECONDS: Final = 60.0
 """A read that has an end fails after this time without progress."""
+TRANSACTION_SECONDS: Final = 120.0
+"""It waits this long for open transactions. By default, a cluster aborts that of a crashed producer after 60 s."""
+NOTICE_SECONDS: Final = 3.0
+
+
+class HiddenRecords(Failed):
+    """An open transaction has kept a reader from its end."""
 
 
 class Fetched(NamedTuple):
@@ -88,6 +95,9 @@ class TopicReader:
     cluster no longer has. The read continues after them, unless the function raises an exception. The default of `deleted` is a
     warning.
 
+    With `committed`, an open transaction hides all later records of its partition. If `ends` lie behind one, the reader
+    first yields what it can read. Then it says that it waits, and raises `HiddenRecords` after `TRANSACTION_SECONDS`.
+
     A log can also lose records that were read, as in an unclean election, and put others at their offsets. The leader
     notices that by the epoch of the last record (KIP-320). A read with ends then fails. A read without end warns, and
     continues where the logs differ. The same holds for a topic that was created again, because a fetch names the topic
@@ -121,6 +131,9 @@ class TopicReader:
         """For each partition: the offset after the last whole batch, and the epoch of that batch."""
         self._hidden_since: dict[int, tuple[int, float]] = {}
         """For each partition: the last stable offset at which it waits, and the time since which it does."""
+        self._held_at: dict[int, int] = {}
+        """The partitions that an open transaction has held up in the last poll, with their last stable offsets."""
+        self._has_announced_wait = False
         self._topic_id = ZERO_UUID
         self._looked_at = 0.0
         self._leaders: dict[int, int] = {}
@@ -148,6 +161,7 @@ class TopicReader:
             self._find_leaders()
         before = dict(self.positions)
         wanted = self.unfinished()
+        self._held_at.clear()
         self._polls += 1
         turn = self._polls % max(1, len(wanted))  # only the first partition of a request gets a large batch
         led: dict[int, list[int]] = {}
@@ -168,13 +182,23 @@ class TopicReader:
 
     def _stalled(self, seconds: float) -> None:
         before, self._stalled_seconds = self._stalled_seconds, self._stalled_seconds + seconds
-        if self._ends is not None and self._stalled_seconds > WAIT_SECONDS and (left := self.unfinished()):
-            partition = (
-                f"partition {left[0]} returned no record at offset {self.positions[left[0]]} for {WAIT_SECONDS:g} s"
-            )
+        left = [index for index in self.unfinished() if index not in self._held_at]
+        if self._held_at and not left:
+            self._wait_for_transactions()
+        limit = TRANSACTION_SECONDS if self._has_announced_wait else WAIT_SECONDS  # the wait may span an election
+        if self._ends is not None and self._stalled_seconds > limit and left:
+            partition = f"partition {left[0]} returned no record at offset {self.positions[left[0]]} for {limit:g} s"
             raise Failed(f"{partition}: {self._trouble}" if self._trouble else partition)
         if self._trouble and before // TIMEOUT_SECONDS < self._stalled_seconds // TIMEOUT_SECONDS:
             self._link.cluster.warn(f"still waiting for records: {self._trouble}")
+
+    def _wait_for_transactions(self) -> None:
+        hidden = hidden_by_transaction(self._topic, dict(sorted(self._held_at.items())))
+        if self._stalled_seconds > TRANSACTION_SECONDS:
+            raise HiddenRecords(f"the result is incomplete after {TRANSACTION_SECONDS:g} s, because {hidden}")
+        if self._stalled_seconds > NOTICE_SECONDS and not self._has_announced_wait:
+            self._has_announced_wait = True
+            self._link.cluster.warn(f"waiting up to {TRANSACTION_SECONDS:g} s, because {hidden}")
 
     def _find_leaders(self) -> None:
         self._trouble = ""
@@ -248,6 +272,8 @@ class TopicReader:
             return
         if self._ends is None and self._committed:
             self._note_open_transaction(data)
+        elif self._committed and 0 <= data.last_stable_offset <= self.positions[index] < data.high_watermark:
+            self._held_at[index] = data.last_stable_offset
         topic, positions = self._topic, self.positions
         end = MAX_OFFSET if self._ends is None else self._ends[index]
         for first, following, epoch, records in _batches(data):

@@ -21,12 +21,15 @@ Offsets = dict[TopicPartition, int]
 
 
 def first_to_read(
-    link: Link, position: positions.Position, starts: Offsets, ends: Offsets, *, committed: bool
+    link: Link, position: positions.Position, starts: Offsets, ends: Offsets, *, committed: bool, waits: bool = False
 ) -> Offsets:
-    """Like `positions.resolve`, but `-N` counts the records that a reader gets. The partitions are of one topic."""
+    """Like `positions.resolve`, but `-N` counts the records that a reader gets. The partitions are of one topic.
+
+    It counts back from the first open transaction, unless it `waits` for the transactions before the `ends`.
+    """
     if position.kind != "tail" or not ends:
         return positions.resolve(link, position, starts, ends)
-    if committed:
+    if committed and not waits:
         stable = all_offsets(link, ends, LATEST, committed=True)
         ends = {partition: max(starts[partition], min(end, stable[partition])) for partition, end in ends.items()}
     ((topic, _), *_) = ends
