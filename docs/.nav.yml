@@ -84,6 +84,7 @@ nav:
           - explanation/models
           - explanation/replication.md
           - reference/losses.md
+          - reference/power-cuts.md
           - explanation/experiments.md
       - Comparisons:
           - reference/compatibility.md
