@@ -6,7 +6,7 @@ This package is outside of the broker, because the checkers and the model checke
 from tautolog_files.decoding import utf8_pieces
 from tautolog_files.documents import MAX_DEPTH, json_objects, parse_json, parse_toml, read_json, read_toml
 from tautolog_files.errors import UnreadableError
-from tautolog_files.paths import Source, expand, name_of, suffix_of
+from tautolog_files.paths import PACKED_SUFFIXES, Source, expand, name_of, suffix_of
 from tautolog_files.text import (
     MAX_FILE,
     MAX_LINE,
@@ -25,6 +25,7 @@ __all__ = [
     "MAX_LINE",
     "MAX_LONG_LINE",
     "MAX_UNPACKED",
+    "PACKED_SUFFIXES",
     "Source",
     "UnreadableError",
     "blocks",

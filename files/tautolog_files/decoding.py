@@ -1,6 +1,6 @@
 """Turns the bytes of a file or a pipe into pieces of UTF-8. The content decides how, never the name.
 
-`xopen` unpacks, and `webencodings` follows the BOM. This module adds the limits, and errors that name their cause.
+`unpacking.py` unpacks, and `webencodings` follows the BOM. This module adds the limits, and errors that name their cause.
 """
 
 from __future__ import annotations
@@ -23,7 +23,8 @@ _HEAD = 16  # enough for a signature
 
 _REFUSED = {
     "it is an archive, or is compressed twice or with lz4: unpack it first": re.compile(
-        rb"PK\x03\x04|7z\xbc\xaf|.{257}ustar[\0 ]|\x04\x22\x4d\x18|\x1f\x8b\x08|BZh[1-9]1AY|\xfd7zXZ|\x28\xb5\x2f\xfd",
+        rb"PK\x03\x04|7z\xbc\xaf|.{257}ustar[\0 ]|\x04\x22\x4d\x18|\x1f\x8b\x08|BZh[1-9]1AY|\xfd7zXZ|\x28\xb5\x2f\xfd"
+        rb"|[\x50-\x5f]\x2a\x4d\x18",
         re.DOTALL,
     ),
     "it is UTF-32: save it as UTF-8": re.compile(
@@ -79,11 +80,11 @@ class _Nameless(io.RawIOBase):
 
 
 def _unpack(file: IO[bytes], name: str, limit: int | None) -> Iterator[bytes]:
-    from xopen import xopen  # noqa: PLC0415  # it loads all its codecs, and most commands read no file
+    from tautolog_files.unpacking import unpacked  # noqa: PLC0415  # it loads all codecs, and most commands read no file
 
     packed = _Nameless(file)
     stream = io.BufferedReader(packed, _PIECE)
-    opened: Any = xopen(stream, "rb", threads=0)  # with threads, it would start programs
+    opened = unpacked(stream)
     is_limited = opened is not stream
     size = 0
     with opened:
@@ -109,7 +110,7 @@ def _read(opened: io.BufferedIOBase, name: str) -> bytes:
 
 
 def _recode(pieces: Iterator[bytes], name: str) -> Iterator[bytes]:
-    import webencodings  # noqa: PLC0415  # as for `xopen`
+    import webencodings  # noqa: PLC0415  # as for the codecs
 
     # Any bytes survive the way through Latin-1, or through UTF-8 with escapes. A reader of lines can then name the line.
     unmarked = webencodings.Encoding("latin-1", codecs.lookup("latin-1"))

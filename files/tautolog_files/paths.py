@@ -9,7 +9,8 @@ from typing import IO, TypeAlias
 Source: TypeAlias = str | os.PathLike[str] | IO[bytes]
 """A path, or a binary stream such as standard input. A stream is never closed or rewound."""
 
-_PACKED = (".gz", ".gzip", ".bz2", ".xz", ".zst")
+PACKED_SUFFIXES = (".gz", ".gzip", ".bz2", ".xz", ".zst", ".zstd")
+"""The usual suffixes of the compressions that can be read."""
 
 
 def expand(path: str | os.PathLike[str]) -> Path:
@@ -24,7 +25,7 @@ def suffix_of(path: str | os.PathLike[str]) -> str:
     ('.toml', '.edn', '')
     """
     name = Path(Path(path).name.lower())
-    return Path(name.stem).suffix if name.suffix in _PACKED else name.suffix
+    return Path(name.stem).suffix if name.suffix in PACKED_SUFFIXES else name.suffix
 
 
 def name_of(source: Source) -> str:

@@ -6,6 +6,9 @@ import lzma
 
 import zstandard
 
+SKIPPABLE_FRAME = b"\x50\x2a\x4d\x18\4\0\0\0" + bytes(4)
+"""`pzstd` writes one before each frame."""
+
 WAYS = {
     "plain": str.encode,
     "bom": lambda text: text.encode("utf-8-sig"),
@@ -21,4 +24,10 @@ WAYS = {
     "bzip2": lambda text: bz2.compress(text.encode()),
     "xz": lambda text: lzma.compress(text.encode(), preset=0),
     "zstd": lambda text: zstandard.compress(text.encode()),
+    "pzstd": lambda text: b"".join(
+        SKIPPABLE_FRAME + zstandard.compress(part.encode()) for part in (text[:1], text[1:])
+    ),
+    "xz-with-padding": lambda text: b"".join(
+        lzma.compress(part.encode(), preset=0) + bytes(4) for part in (text[:1], text[1:])
+    ),
 }

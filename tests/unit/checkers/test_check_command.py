@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
+from support.saved import WAYS
 from tautolog.cli.testing.check import check
 from tautolog.cli.testing.convert import convert
 
@@ -105,6 +106,15 @@ def test_folder_checks_all_its_histories(call):
     assert code == 0
     assert [entry["file"][-7:] for entry in json.loads(text)["files"]] == [f"{n}.jsonl" for n in range(5)]
     assert "5 histories: 5 holds" in call("folder")[1]
+
+
+def test_folder_checks_all_its_compressed_histories(call):
+    ways = {"a.gz": "gzip", "b.gzip": "gzip", "c.bz2": "bzip2", "d.xz": "xz", "e.zst": "pzstd", "f.ZSTD": "zstd"}
+    folder = call.folder / "folder"
+    folder.mkdir()
+    for name, way in ways.items():
+        (folder / name).write_bytes(WAYS[way](register(1)))
+    assert "6 histories: 6 holds" in call("folder")[1]
 
 
 def test_rules_are_printed_for_each_file(call):

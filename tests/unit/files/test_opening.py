@@ -5,8 +5,10 @@ import io
 import itertools
 import pickle
 import tarfile
+from contextlib import suppress
 
 import pytest
+import zstandard
 
 from support.saved import WAYS
 from tautolog_files import (
@@ -61,6 +63,34 @@ def test_suffix_does_not_count(tmp_path, name, way):
     (tmp_path / name).write_bytes(WAYS[way](TEXT))
     with (tmp_path / name).open("rb") as file:
         assert read_text(tmp_path / name) == read_text(file) == TEXT
+
+
+PACKERS = {
+    **{way: WAYS[way] for way in ("gzip", "bzip2", "xz")},
+    "zstd": lambda text: zstandard.ZstdCompressor(write_checksum=True).compress(text.encode()),
+}
+
+
+@pytest.mark.parametrize("way", PACKERS)
+def test_file_with_a_damaged_or_cut_second_stream_is_read_whole_or_refused(way):
+    """Some bytes of a header, such as a time, are under no checksum."""
+    stream = PACKERS[way](TEXT)
+    assert read_text(io.BytesIO(stream * 2)) == TEXT * 2
+    for at in range(len(stream)):
+        damaged = bytearray(stream)
+        damaged[at] ^= 0xFF
+        with suppress(UnreadableError):
+            assert read_text(io.BytesIO(stream + damaged)) == TEXT * 2, f"byte {at}"
+    for rest in [*(stream[:size] for size in range(1, len(stream))), b"text that was appended\n"]:
+        with pytest.raises(UnreadableError, match=r"the compressed file is (cut off|damaged)"):
+            read_text(io.BytesIO(stream + rest))
+
+
+@pytest.mark.parametrize("way", ["bzip2", "xz"])
+def test_streams_and_padding_may_be_larger_than_one_read(way):
+    text = "a line\n" * 100_000
+    stream = WAYS[way](text)
+    assert read_text(io.BytesIO(stream + bytes(1 << 19) + stream)) == text * 2
 
 
 def test_home_folder(tmp_path, monkeypatch):

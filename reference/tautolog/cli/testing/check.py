@@ -13,6 +13,7 @@ import click
 from tautolog.cli import option_types, printing, saved_files
 from tautolog.cli.errors import Usage, abandon_output
 from tautolog.history.file import HISTORY
+from tautolog_files import PACKED_SUFFIXES
 from tautolog_files.outputs import HTML
 
 if TYPE_CHECKING:
@@ -21,7 +22,7 @@ if TYPE_CHECKING:
     from tautolog_checkers.files import Checked, Options
     from tautolog_checkers.verdict import Verdict
 
-SUFFIXES = (".jsonl", ".ndjson", ".json", ".edn", ".log", ".txt", ".packed", ".gz", ".bz2", ".xz")
+SUFFIXES = (".jsonl", ".ndjson", ".json", ".edn", ".log", ".txt", ".packed", *PACKED_SUFFIXES)
 """The suffixes of the files that are checked in a folder."""
 VERBOSE = click.option("--verbose", is_flag=True, help="Also print the details of the check, such as its rules.")
 
