@@ -10,7 +10,7 @@ from typing import IO, Any, NoReturn
 
 import click
 
-from tautolog.cli import kafka_options, printing
+from tautolog.cli import kafka_options, printing, streams
 from tautolog.common.extras import missing_extra
 from tautolog_files import UnreadableError
 
@@ -62,6 +62,7 @@ def _message_of(error: click.UsageError) -> str:
 
 def run(command: click.Command) -> NoReturn:
     """Run the command line in `sys.argv`, and exit. Wrong usage exits with 64, an unexpected error with 70, a full disk with 74."""
+    streams.install()
     for stream in (sys.stdout, sys.stderr):
         if isinstance(stream, TextIOWrapper):
             stream.reconfigure(errors="backslashreplace")  # a history can hold characters that the terminal cannot show
