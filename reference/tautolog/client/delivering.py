@@ -135,6 +135,10 @@ class Deliverer:
                 self.leaders[topic.name] = [led_by.get((topic.name, number), NOBODY) for number in numbers]
         return {topic.name: topic.error_code for topic in metadata.topics}
 
+    def has_doubts(self) -> bool:
+        """Whether a batch that still waits for its acknowledgement may be written."""
+        return bool(self._doubtful)
+
     def step(self) -> float | None:
         """Send at most one request. Return the seconds until the next step, or None if no record is left."""
         self.queues = {queue: None for queue in self.queues if queue.due() is not None}

@@ -6,13 +6,13 @@ import time
 from collections.abc import Mapping
 from typing import IO, Final
 
-from tautolog.client import backup_file, sending
+from tautolog.client import backup_file, expiry, sending
 from tautolog.client.admin.configs import change_topic
 from tautolog.client.admin.topics import create_topic
 from tautolog.client.backup_file import Content, Header
 from tautolog.client.cluster import Cluster
-from tautolog.client.errors import InvalidInput
-from tautolog.client.link import CHANGE_MS, connect
+from tautolog.client.errors import InvalidInput, RefusedConfig
+from tautolog.client.link import CHANGE_MS, Link, connect
 from tautolog.protocol.messages.create_topics import CreatableTopicResult
 from tautolog.protocol.records.codecs import Codec
 
@@ -29,7 +29,7 @@ def restore(
     cluster.ignore("acks", "enable.idempotence")
     topic, shape = wanted.topic, (wanted.partitions, wanted.replication_factor)
     with connect(cluster, CHANGE_MS) as link:
-        planned = planned_configs(create_topic(link, topic, *shape, wanted.configs, validate_only=True))
+        planned = planned_configs(_create(link, topic, *shape, wanted.configs, validate_only=True))
         configs = _differing(wanted.inherited, planned) | wanted.configs
         effective = planned | configs
         if "compact" in effective.get("cleanup.policy", "") and not content.all_have_keys:
@@ -41,7 +41,7 @@ def restore(
         codec = Codec.uncompressed if int(effective.get("retention.bytes", -1)) < 0 else Codec.gzip
         temporary = _temporary_configs(effective, content)
         with sending.sender(cluster, codec=codec) as sender:
-            create_topic(link, topic, *shape, configs | temporary)
+            _create(link, topic, *shape, configs | temporary)
             try:
                 for record in backup_file.read(file, name):
                     sender.send(topic, record)
@@ -51,6 +51,20 @@ def restore(
                 cluster.warn(f"topic {topic} is incomplete: delete it before you restore it again")
                 raise
     warn_of_expired(cluster, effective, content.oldest_ms)
+
+
+def _create(
+    link: Link, topic: str, partitions: int, replicas: int, configs: dict[str, str], *, validate_only: bool = False
+) -> CreatableTopicResult:
+    """A managed cluster may have a maximum retention. Only the user can accept that the records are deleted sooner."""
+    try:
+        return create_topic(link, topic, partitions, replicas, configs, validate_only=validate_only)
+    except RefusedConfig as error:
+        if not configs:
+            raise
+        asked = ", ".join(f"{name}={value}" for name, value in configs.items())
+        advice = "change a config with --config NAME=VALUE, or omit it with --delete-config NAME"
+        raise RefusedConfig(f"{error.message}; its configs would be {asked}: {advice}") from None
 
 
 def planned_configs(validated: CreatableTopicResult) -> dict[str, str]:
@@ -81,8 +95,7 @@ def warn_of_expired(cluster: Cluster, configs: Mapping[str, str], oldest_ms: int
 
 
 def _has_expired(configs: Mapping[str, str], timestamp: int | None) -> bool:
-    deletes = "delete" in configs.get("cleanup.policy", "delete")
-    return deletes and 0 <= int(configs.get("retention.ms", -1)) < _age_ms(timestamp)
+    return expiry.has_expired(expiry.retention_ms(configs), timestamp)
 
 
 def _age_ms(timestamp: int | None) -> float:

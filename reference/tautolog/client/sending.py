@@ -16,13 +16,15 @@ partitions still write what they were given, and the topic takes no more.
 from __future__ import annotations
 
 import itertools
+import math
 import random
 import threading
+import time
 from collections import Counter, deque
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from functools import cached_property
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from tautolog.client import managed, partitioners
 from tautolog.client.cluster import Cluster
@@ -50,6 +52,23 @@ MEMORY_BYTES: Final = 300
 
 OnAcknowledged = Callable[[Any, int, int], None]
 """Gets the token of a record, its partition and its offset."""
+
+
+class Progress(NamedTuple):
+    """What has become of the records for a topic, by their tokens, which must increase.
+
+    Attributes:
+        acknowledged: The number of acknowledged records.
+        last: The highest token among them.
+        missing: The tokens of the other records.
+        is_certain: Whether none of those is written, or will be.
+
+    """
+
+    acknowledged: int
+    last: Any
+    missing: list[Any]
+    is_certain: bool
 
 
 @contextmanager
@@ -94,15 +113,21 @@ class _Partition:
 
     def __init__(self, owner: Sender, queue: PartitionQueue) -> None:
         self.queue = queue
+        self.unacknowledged: deque[Any] = deque()
+        """The tokens of the records that wait or were given up. The caller's thread appends."""
+        self.last_acknowledged: Any = None
+        self.acknowledged = 0
+        self.failure: Failed | None = None
         self._owner = owner
-        self._has_failed = False
 
     def is_over(self) -> bool:
-        return self._has_failed
+        return self.failure is not None
 
     def acknowledge(self, token: Any, partition: int, offset: int) -> None:
-        self._owner.acknowledged[self.queue.topic] += 1
-        if token is not None:
+        self.last_acknowledged = token
+        self.acknowledged += 1
+        self.unacknowledged.popleft()
+        if token is not None and self._owner.on_acknowledged is not None:
             self._owner.unreported.append((token, partition, offset))
 
     def refuse(self, entry: QueuedRecord, code: int, message: str | None) -> None:
@@ -112,7 +137,7 @@ class _Partition:
         self.fail(Failed(self._owner.cluster.refusal(f"a record of {size} bytes", code, message)))
 
     def fail(self, error: Failed) -> None:
-        self._has_failed = True
+        self.failure = error
         failures = self._owner.failures
         if self.queue.topic not in failures or isinstance(error, Unconfirmed):  # a refusal must not hide a doubt
             failures[self.queue.topic] = error
@@ -133,7 +158,6 @@ class Sender:
     """Takes records from one thread. Use `sender` to open it.
 
     Attributes:
-        acknowledged: The number of acknowledged records for each topic.
         failures: Why a topic has ended. After `Unconfirmed`, it may have records that were not acknowledged.
 
     """
@@ -146,11 +170,10 @@ class Sender:
         on_created: Callable[[str, int], None] | None,
     ) -> None:
         self.cluster = cluster
-        self.acknowledged: Counter[str] = Counter()
         self.failures: dict[str, Failed] = {}
         self.unreported: deque[tuple[Any, int, int]] = deque()
         self._settings = settings
-        self._on_acknowledged = on_acknowledged
+        self.on_acknowledged = on_acknowledged
         self._on_created = on_created
         self._topics: dict[str, _OpenTopic] = {}
         self._window_bytes = 0
@@ -173,6 +196,16 @@ class Sender:
         self._thread.start()
         threading.Thread(target=self._watch, name="late acknowledgements", daemon=True).start()
 
+    @property
+    def acknowledged(self) -> Counter[str]:
+        """The number of acknowledged records for each topic."""
+        topics = self._topics.copy()
+        return Counter({name: sum(part.acknowledged for part in topic.partitions) for name, topic in topics.items()})
+
+    def has_failed(self) -> bool:
+        """Whether a topic has ended, or the next call raises an error of the sending thread."""
+        return bool(self.failures) or self._crash is not None
+
     def send(self, topic: str, record: NewRecord, token: Any = None) -> None:
         """Queue a record. Raises `Failed` if its topic has ended. `on_acknowledged` gets each token other than None."""
         if self.unreported or self._crash:
@@ -186,6 +219,7 @@ class Sender:
             self.failures.setdefault(topic, error)
             raise
         size = size_in_batch(key, value, headers)
+        partition.unacknowledged.append(token)
         self._new.append((partition.queue, QueuedRecord(key, value, headers, timestamp, size, 0.0, partition, token)))
         if not self._has_work.is_set():
             self._has_work.set()
@@ -194,13 +228,14 @@ class Sender:
         if size > BATCH_BYTES or self._window_bytes > WINDOW_BYTES:
             self.flush()
 
-    def flush(self) -> None:
-        """Wait until each record is acknowledged or given up. Then `failures` is complete."""
+    def flush(self, seconds: float = math.inf) -> None:
+        """Wait until each record is acknowledged or given up, so that `failures` is complete, or for this time."""
+        deadline = time.monotonic() + seconds
         self._window_bytes = 0
         self._flushed = flushed = threading.Event()
         self._hurry.set()
         self._has_work.set()
-        while self._crash is None and not flushed.wait(0.1):
+        while self._crash is None and not flushed.wait(0.1) and time.monotonic() < deadline:
             self._report()
         self._report()
 
@@ -217,11 +252,29 @@ class Sender:
         self._thread.join(CLOSE_SECONDS)
         self._report()
 
+    def progress(self, topic: str) -> Progress:
+        """Return what is written. Call this after `flush` or `close`."""
+        partitions = self._partitions(topic)
+        is_certain = not isinstance(self.failures.get(topic), Unconfirmed)
+        if any(partition.unacknowledged and partition.failure is None for partition in partitions):
+            is_certain = is_certain and not self._thread.is_alive() and not self._deliverer.has_doubts()
+        last = max((partition.last_acknowledged for partition in partitions if partition.acknowledged), default=None)
+        missing = [token for partition in partitions for token in partition.unacknowledged.copy()]
+        return Progress(self.acknowledged[topic], last, missing, is_certain)
+
+    def first_failure(self, topic: str) -> tuple[Any, Failed] | None:
+        """Return the lowest token of a record that was queued and then given up, and the reason."""
+        failures = [(part.unacknowledged[0], part.failure) for part in self._partitions(topic) if part.failure]
+        return min(failures, key=lambda failure: failure[0], default=None)
+
+    def _partitions(self, topic: str) -> list[_Partition]:
+        return self._topics[topic].partitions if topic in self._topics else []
+
     def _report(self) -> None:
         while self.unreported:
             acknowledgement = self.unreported.popleft()
-            if self._on_acknowledged is not None:
-                self._on_acknowledged(*acknowledgement)
+            if self.on_acknowledged is not None:
+                self.on_acknowledged(*acknowledgement)
         if self._crash is not None:
             raise self._crash
 
@@ -294,7 +347,7 @@ class Sender:
         """Say once that acknowledgements are late. Both other threads may be blocked then."""
         waiting_at = None
         while not self._closed.wait(NOTICE_SECONDS):
-            count = sum(self.acknowledged.copy().values())
+            count = sum(self.acknowledged.values())
             is_waiting = bool(self._deliverer.queues)
             if is_waiting and count == waiting_at:
                 self.cluster.warn(f"still waiting for acknowledgements. {HINT}")

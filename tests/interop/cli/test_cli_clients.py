@@ -141,7 +141,7 @@ class TestProduce:
 
     def test_json_output_of_consume_is_input_of_produce(self, shell):
         for name in ("p-there", "p-back"):
-            shell.ok("topic", "create", name)
+            shell.ok("topic", "create", name, "--config", "retention.ms=-1")
         lines = [
             {"key": None, "value": "täxt"},
             {"key": {"base64": "/wA="}, "value": None},
@@ -160,7 +160,7 @@ class TestProduce:
 
     def test_refused_records_give_an_error_with_their_line(self, shell, orders):
         assert shell.fails("produce", orders, "--key-separator", ":", stdin="a:1\nb\n", code=64) == (
-            f"line 2: the key separator ':' is missing; written to {orders} before that: 1 record"
+            f"line 2: the key separator ':' is missing; written to {orders} before that: 1 record, the last from line 1"
         )
         assert "line 1 is not JSON" in shell.fails("produce", orders, "--json", stdin="{", code=64)
         assert "has no partition 7: its partitions are 0 to 1" in shell.fails(
@@ -183,7 +183,7 @@ class TestProduce:
         assert shell.ok("consume", "p-tiny") == lines
 
     def test_partition_option_wins_over_the_field(self, shell, orders):
-        shell.ok("topic", "create", "p-one")
+        shell.ok("topic", "create", "p-one", "--config", "retention.ms=-1")
         shell.ok("produce", "p-one", "--json", "--partition", 0, stdin=shell.ok("consume", orders, "--json"))
         assert shell.ok("consume", "p-one", "-f", "%p") == "00000"
 

@@ -116,6 +116,7 @@ def test_worker_refuses_a_partitioner_that_its_program_has_not_chosen():
 def test_timestamp_that_looks_like_seconds_is_kept_with_one_warning(run, tmp_path, monkeypatch):
     warnings = []
     monkeypatch.setattr("tautolog.cli.printing.problem", warnings.append)
+    run("", "topic", "create", tmp_path.name, "--config", "retention.ms=-1")
     run("", "produce", tmp_path.name, "--json", stdin=b'{"value": "v", "timestamp": 1767323045}\n' * 2)
     assert ["2026-01-02T03:04:05Z" in text for text in warnings] == [True]
     assert run("", "consume", tmp_path.name, "-f", "%T ") == "1767323045 " * 2

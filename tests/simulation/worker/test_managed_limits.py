@@ -16,15 +16,9 @@ from collections import Counter
 import pytest
 from aiokafka import AIOKafkaConsumer
 
+from support.managed_limits import EVENT_HUBS_REQUEST_BYTES, ManagedLimits
 from support.sizes import size
-from tautolog.core.broker import Broker
-from tautolog.core.controller.creation import Refusal
-from tautolog.core.permissions import refusals
-from tautolog.core.runtime.node import Disconnect
-from tautolog.protocol.errors import ErrorCode
-from tautolog.protocol.messages.api_keys import JOIN_GROUP, OFFSET_COMMIT, PRODUCE, SASL_AUTHENTICATE, SASL_HANDSHAKE
-from tautolog.protocol.messages.sasl_authenticate import SaslAuthenticateResponse
-from tautolog.protocol.messages.sasl_handshake import SaslHandshakeResponse
+from tautolog.protocol.messages.api_keys import JOIN_GROUP, OFFSET_COMMIT, PRODUCE
 from tautolog.testing import simulated
 from tautolog.worker import OAuthToken, SendError, Worker
 from tautolog.worker.connections.connection import BrokerConnection
@@ -33,78 +27,12 @@ pytestmark = pytest.mark.slow
 calm = simulated(seeds=1, faults=(), limit_seconds=2000)
 WRITERS = ["at-least-once", "transactional", "inbox"]
 """Each of these guarantees has its own writer: the worker's producer, aiokafka's, and the relay."""
-REQUEST_BYTES = size(100_000, 1_046_528)
-"""The second is the limit of Event Hubs."""
+REQUEST_BYTES = size(100_000, EVENT_HUBS_REQUEST_BYTES)
 TOPICS = {"orders": 1, "invoices": 1, "orders.dead": 1}
 
 
-def batches_of(request):
-    return [bytes(part.records) for topic in request.body.topic_data for part in topic.partition_data]
-
-
-class Service:
-    """Puts the limits in front of a simulated broker. They apply to the client `shop`."""
-
-    def __init__(self, world, monkeypatch):
-        self.world = world
-        self.violates = lambda _request: False
-        self.closes = lambda _request: False
-        self.max_logins = self.max_commits = math.inf  # in a second
-        self.refused = 0
-        self.requests = []
-        self._logins = Counter()
-        self._commits = Counter()
-        receive = Broker.receive
-
-        def with_limits(broker, now, sender, request):
-            if request.client_id != "shop" or not self._takes(broker, sender, request):
-                receive(broker, now, sender, request)
-
-        monkeypatch.setattr(Broker, "receive", with_limits)
-
-    def _takes(self, broker, sender, request):
-        self.requests.append((request.key, self.world.now))
-        if request.key == SASL_HANDSHAKE:
-            broker.reply(request.token, SaslHandshakeResponse(0, ["OAUTHBEARER"]))
-        elif request.key == SASL_AUTHENTICATE:
-            broker.reply(request.token, self._log_in())
-        elif request.key == PRODUCE and self.closes(request):
-            self.refused += 1
-            broker.outbox.append(Disconnect(sender, ""))
-        elif self._is_throttled(request):
-            self.refused += 1
-            response = refusals.empty_answer(request.body)
-            shape = refusals.shape_of("Produce" if request.key == PRODUCE else "OffsetCommit", request.version)
-            refusals.refuse(response, request.body, shape, Refusal(ErrorCode.POLICY_VIOLATION, None))
-            broker.reply(request.token, response)
-        else:
-            return False
-        return True
-
-    def _is_throttled(self, request):
-        if request.key != OFFSET_COMMIT:
-            return request.key == PRODUCE and self.violates(request)
-        second = int(self.world.now)
-        self._commits[second] += 1
-        return self._commits[second] > self.max_commits
-
-    def _log_in(self):
-        second = int(self.world.now)
-        self._logins[second] += 1
-        if self._logins[second] <= self.max_logins:
-            return SaslAuthenticateResponse(0)
-        self.refused += 1
-        return SaslAuthenticateResponse(ErrorCode.SASL_AUTHENTICATION_FAILED, "[446c81dc]: Too many connects")
-
-    def throttle(self, seconds):
-        until = self.world.now + seconds
-        self.violates = lambda _request: self.world.now < until
-
-    def limit_requests(self, max_bytes):
-        self.closes = lambda request: sum(map(len, batches_of(request))) > max_bytes
-
-    def times_of(self, api_key):
-        return [time for key, time in self.requests if key == api_key]
+class Service(ManagedLimits):
+    """A cluster with these limits, and its workers."""
 
     async def start(self, **partitions):
         self.cluster = await self.world.kafka(1, {}, {"transaction.state.log.num.partitions": 1})
