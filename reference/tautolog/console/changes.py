@@ -20,6 +20,7 @@ from tautolog.client.reading.partitions import of_topic
 from tautolog.client.reading.totals import Row
 from tautolog.common import values
 from tautolog.console import fields, keys, letters
+from tautolog.protocol.topic_partition import TopicPartition
 
 _log = logging.getLogger("tautolog.console")
 
@@ -83,7 +84,8 @@ def delete_topic(cluster: Cluster, asked: Row) -> Row:
 def reset_group(cluster: Cluster, asked: Row) -> Row:
     """Move a group without members `to` a position in a topic, or in one `partition`. With `dry_run`, only return the offsets.
 
-    `later` is "keep" or "again". It and `same_ids` are the options of `tautolog group reset`.
+    `later` is "keep" or "again". It and `same_ids` are the options of `tautolog group reset`. `previewed` has the
+    `offsets` of a dry run, and the reset then goes to exactly those.
     """
     group, topic = fields.required(asked, "group"), fields.required(asked, "topic")
     position = groups.parse_target(fields.text(asked, "to"), "the position")
@@ -93,18 +95,41 @@ def reset_group(cluster: Cluster, asked: Row) -> Row:
         raise InvalidInput("later must be keep or again")
     choices = intents.Choices(later == "again" if later else None, fields.flag(asked, "same_ids"))
     dry_run = fields.flag(asked, "dry_run")
+    previewed = _previewed(asked, topic)
     if not dry_run:
         _log.info("console: %s resets the group %r in %r to %r", asked["visitor"], group, topic, asked["to"])
     with connect(cluster, CHANGE_MS) as link:
         wanted = positions.partitions_of(link, topic, () if partition is None else (partition,))
-        before, after, outcomes, warning = groups.reset(link, group, wanted, position, dry_run=dry_run, choices=choices)
+        if previewed is not None:
+            if not previewed.keys() <= set(wanted):
+                raise InvalidInput("the preview has other partitions, so nothing was changed: preview the reset again")
+            wanted = list(previewed)
+        changes, effects, outcomes, warning = groups.reset(
+            link, group, wanted, position, dry_run=dry_run, choices=choices, previewed=previewed
+        )
     outcomes.check(None if dry_run else lambda _: "the other offsets were reset")
     rows = [
-        {"topic": topic, "partition": one[1], "before": before.get(one), "after": after[one]}
-        for one in wanted
-        if one in after
+        {"topic": topic, "partition": at[1], **changes[at]._asdict(), **effects.get(at, groups.Effect(0, 0))._asdict()}
+        for at in wanted
+        if at in changes
     ]
     return {"group": group, "dry_run": dry_run, "offsets": rows, "warning": warning}
+
+
+def _previewed(asked: Row, topic: str) -> dict[TopicPartition, groups.OffsetChange] | None:
+    rows = asked.get("previewed")
+    if rows is None:
+        return None
+    if not isinstance(rows, list) or not rows or not all(isinstance(row, dict) for row in rows):
+        raise InvalidInput("previewed must have the offsets of a dry run")
+    return {
+        (topic, fields.number(row.get("partition"), "a previewed partition")): groups.OffsetChange(
+            fields.optional_number(row, "before"),
+            fields.number(row.get("after"), "a previewed offset"),
+            fields.number(row.get("end"), "a previewed end"),
+        )
+        for row in rows
+    }
 
 
 CHANGES: Final[dict[str, Callable[[Cluster, Row], Row]]] = {

@@ -13,7 +13,7 @@ import pytest
 from click.testing import CliRunner
 
 from support.forking import Served
-from support.observed import commit, get, metrics_urls, scrape
+from support.observed import commit, get, metrics_urls, scrape, write
 from support.served import wait_for
 from support.wire.raw_client import FETCH, RawClient, batch, fetch_request
 from tautolog.cli.main import tautolog
@@ -21,6 +21,7 @@ from tautolog.common.web import MOST_CONNECTIONS
 from tautolog.experiments.systems.kafka import KafkaClient
 from tautolog.net.monitor import monitor
 from tautolog.net.monitor.meter import MOST_SKIPPED
+from tautolog.protocol.records.record import Record
 
 TOPICS = "kafka_server_brokertopicmetrics_"
 
@@ -73,6 +74,15 @@ def test_lag_leaves_out_deleted_records(served, url):
     assert scrape(url)["kafka_consumergroup_lag", "slow", "0", "trimmed"] == 4
 
 
+def test_lag_includes_the_partitions_without_a_commit(served, url):
+    with RawClient(served.address) as client:
+        client.create("partly", 2)
+        write(client, "partly", [Record(at, -1, None, b"v", []) for at in range(3)], 1)
+        commit(client, "partly", "partly", {0: 0})
+    found = scrape(url)
+    assert [found["kafka_consumergroup_lag", "partly", index, "partly"] for index in "01"] == [0, 3]
+
+
 def test_requests_of_a_busy_connection_are_counted(serve):
     broker = serve(arguments=("--metrics=127.0.0.1:0",))
     with KafkaClient(broker.port, "busy") as client:
@@ -96,6 +106,11 @@ def test_share_groups_have_a_lag(serve):
         wait_for(lambda: member.poll(0.2))
         found = scrape(url)
     assert (found[lag], found[f"{TOPICS}messagesout_total", "jobs"]) == (2, 2)
+    runner = CliRunner(env={"TAUTOLOG_BOOTSTRAP": broker.bootstrap})
+    assert runner.invoke(tautolog, "topic alter jobs --partitions 2").exit_code == 0
+    assert runner.invoke(tautolog, "produce jobs --json", input='{"value": "c", "partition": 1}').exit_code == 0
+    assert scrape(url)["kafka_consumergroup_lag", "g", "1", "jobs"] == 1
+    assert "g\tjobs\t1\t-\t1\t1\t" in runner.invoke(tautolog, "group describe g").stdout
 
 
 def test_option_writes_the_changes_of_all_brokers_into_the_audit_log(tmp_path):

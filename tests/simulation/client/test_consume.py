@@ -79,7 +79,7 @@ def test_only_committed_records_are_printed_and_counted(world):
     assert [printed("--from", f"-{count}") for count in (0, 1, 2, 3, 4, 99)] == ["", "c", "bc", "abc", "abc", "abc"]
     assert printed("--from", "-3", "--isolation", "read_uncommitted") == "ycz"
     with connect(client(kafka, [])) as link:
-        assert groups.reset(link, "g", [("t", 0)], positions.parse("-2", ""), dry_run=True).after == {("t", 0): 2}
+        assert groups.reset(link, "g", [("t", 0)], positions.parse("-2", ""), dry_run=True).changes["t", 0].after == 2
 
 
 @pytest.mark.parametrize(

@@ -46,8 +46,9 @@ def list_(*, cluster: Cluster, as_json: bool) -> None:
 def describe(names: tuple[str, ...], *, cluster: Cluster, with_members: bool, as_json: bool) -> None:
     """Show the committed offset, end offset and lag of each partition.
 
-    The lag counts the offsets that the log still has, and that the group has not committed. If a lag is unknown, the
-    command prints the other ones and exits with code 1.
+    The lag counts the offsets that the log still has, and that the group has not committed. That includes all
+    partitions of each topic in which the group has a commit. A share group has a start offset instead, and its lag
+    counts the unfinished records. If a lag is unknown, the command prints the other ones and exits with code 1.
     """
     with connect(cluster, CHANGE_MS) as link:
         documents = [groups.describe(link, name) for name in names]
@@ -71,6 +72,8 @@ def _show(documents: list[dict[str, Any]], *, with_members: bool) -> None:
         else:
             keys = ("topic", "partition", "committed", "end", "lag", "member")
             rows = [(name, *(partition[key] for key in keys)) for partition in document["partitions"]]
+            if document["type"] == "share":  # it commits nothing, and later records may be finished too
+                keys = tuple("start" if key == "committed" else key for key in keys)
         printing.show(("group", *keys), rows, title=title)
 
 
@@ -111,6 +114,8 @@ def reset(
 ) -> None:
     """Change the committed offsets of a group that has no members. For a share group, change its start offsets.
 
+    A share group gets all records from the new start offset on, also those that it has finished.
+
     For a group of workers, a reset that goes neither backwards nor to the end needs --keep or --again.
     """
     if keep and again:
@@ -119,18 +124,16 @@ def reset(
     position = groups.parse_target(target, "--to")
     with connect(cluster, CHANGE_MS) as link:
         partitions = [partition for text in topics for partition in _partitions(link, text)]
-        before, after, outcomes, warning = groups.reset(
-            link, name, partitions, position, dry_run=dry_run, choices=choices
-        )
+        changes, _, outcomes, warning = groups.reset(link, name, partitions, position, dry_run=dry_run, choices=choices)
     if warning:
         printing.say(f"warning: {warning}")
-    if not after:
+    if not changes:
         outcomes.check()
-    rows = [(*partition, before.get(partition), after[partition]) for partition in partitions if partition in after]
+    rows = [(*at, changes[at].before, changes[at].after) for at in partitions if at in changes]
     keys = ("topic", "partition", "before", "after")
     if as_json:
-        changes = [dict(zip(keys, row, strict=True)) for row in rows]
-        printing.show_json({"group": name, "dry_run": dry_run, "offsets": changes})
+        offsets = [dict(zip(keys, row, strict=True)) for row in rows]
+        printing.show_json({"group": name, "dry_run": dry_run, "offsets": offsets})
     else:
         printing.show(
             keys, rows, title=f"{name}  dry run, nothing was changed" if dry_run else f"{name}  offsets were reset"

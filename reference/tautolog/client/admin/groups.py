@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
 from tautolog.client import positions
@@ -78,15 +78,32 @@ def describe(link: Link, name: str) -> dict[str, Any]:
     found = _read(link, name)
     if found is None:
         raise Failed(link.cluster.refusal(f"group {name}", ErrorCode.GROUP_ID_NOT_FOUND, None))
+    metadata = link.retrying(lambda: link.metadata(sorted({topic for topic, _ in found.offsets})))
+    found.learn_partitions(by_topic_name(partitions.leaders(metadata)))
     bounds = positions.available_bounds(link, of_partitions(link.cluster, found.partitions(), "the offsets of"))
     return found.document(*bounds)
 
 
-class Reset(NamedTuple):
-    """The offsets of a group before a reset, the new ones of the partitions that are done, and a warning or None."""
+class OffsetChange(NamedTuple):
+    """The offset of a group in one partition before and after a reset, and the end of the partition."""
 
-    before: dict[TopicPartition, int]
-    after: dict[TopicPartition, int]
+    before: int | None
+    after: int
+    end: int
+
+
+class Effect(NamedTuple):
+    """The number of offsets that a reset repeats and skips. For a share group, these are upper bounds."""
+
+    repeated: int
+    skipped: int
+
+
+class Reset(NamedTuple):
+    """The changes of the partitions that are done, the effects in those that had an offset, and a warning or None."""
+
+    changes: dict[TopicPartition, OffsetChange]
+    effects: dict[TopicPartition, Effect]
     outcomes: Outcomes[TopicPartition]
     warning: str | None
 
@@ -104,23 +121,38 @@ def reset(
     *,
     dry_run: bool,
     choices: intents.Choices = NO_CHOICES,
+    previewed: Mapping[TopicPartition, OffsetChange] | None = None,
 ) -> Reset:
-    """Move a group without members to a position. The commits tell workers what that means (`intents.py`)."""
+    """Move a group without members to a position. The commits tell workers what that means (`intents.py`).
+
+    A position such as `latest` moves with each new record. So if the operator has confirmed the result of a dry run,
+    `previewed` has its changes for the `wanted` partitions, and the reset makes exactly those.
+    """
     group = _read_empty(link, name)
     before = {} if group is None else group.offsets
     is_share = group is not None and group.type == "share"
     if is_share and choices != NO_CHOICES:
         raise InvalidInput(f"{name} is a share group, and --keep, --again and --same-ids are for groups of workers")
+    if is_share and position == CURRENT:
+        raise InvalidInput(
+            f"{name} is a share group, so it has no committed offset: choose another position, "
+            "because a reset to its start offset would deliver finished records again"
+        )
     if position == CURRENT and not (wanted := [partition for partition in wanted if partition in before]):
         raise Failed(f"group {name} has no current offset in these partitions")
     outcomes = of_partitions(link.cluster, wanted, "the offset of")
     starts, ends = positions.available_bounds(link, outcomes)
-    if position == CURRENT:
+    if previewed is not None:
+        for partition, end in ends.items():
+            _check_preview(partition, previewed[partition], before.get(partition), range(starts[partition], end + 1))
+        offsets = {partition: previewed[partition].after for partition in ends}
+    elif position == CURRENT:
         offsets = {partition: before[partition] for partition in ends}
     else:
         offsets = first_to_read(link, position, starts, ends, committed=True)
     _refuse_old_ticks(name, offsets, ends | before)
-    moves = {partition: intents.NewOffset(offset, offset >= ends[partition]) for partition, offset in offsets.items()}
+    changes = previewed or {at: OffsetChange(before.get(at), offset, ends[at]) for at, offset in offsets.items()}
+    moves = {at: intents.NewOffset(offset, offset >= changes[at].end) for at, offset in offsets.items()}
     metadata = {} if group is None else group.metadata
     commits = {partition: intents.Commit(before[partition], text) for partition, text in metadata.items()}
     plan = intents.plan(name, moves, commits, choices, position=position.kind)
@@ -131,7 +163,36 @@ def reset(
         _set_start_offsets(link, name, offsets, outcomes)
     else:
         _commit(link, name, offsets, plan.metadata, outcomes)
-    return Reset(before, {partition: offsets[partition] for partition in outcomes.done}, outcomes, plan.warning)
+    done = {partition: changes[partition] for partition in outcomes.done}
+    if group is None:
+        return Reset(done, {}, outcomes, plan.warning)
+    effects = {at: _effect(group, at, offsets[at], starts[at], ends[at]) for at in done if at in before}
+    warning = plan.warning
+    if is_share and (repeated := sum(effect.repeated for effect in effects.values())):
+        warning = f"the share group {name} gets up to {count(repeated, 'finished record')} again"
+    return Reset(done, effects, outcomes, warning)
+
+
+def _check_preview(partition: TopicPartition, change: OffsetChange, current: int | None, valid: range) -> None:
+    topic, index = partition
+    advice = "so nothing was changed: preview the reset again"
+    if current != change.before:
+        raise Failed(f"the offset of the group in {topic}:{index} has changed since the preview, {advice}")
+    if change.after not in valid and change.after != current:
+        raise Failed(f"{topic}:{index} no longer has offset {change.after}, {advice}")
+
+
+def _effect(group: groups.Group, partition: TopicPartition, offset: int, start: int, end: int) -> Effect:
+    """A reset also makes a share group forget which records after its start offset are finished."""
+    before = max(start, group.offsets[partition])
+    repeated = max(0, before - max(start, offset))
+    skipped = max(0, offset - before)
+    if group.type != "share":
+        return Effect(repeated, skipped)
+    lag = group.share_lags.get(partition)  # an older broker does not tell it
+    finished = max(0, end - before - (lag or 0))
+    repeated += min(finished, max(0, end - max(before, offset)))
+    return Effect(repeated, skipped if lag is None else min(skipped, lag))
 
 
 def _refuse_old_ticks(name: str, offsets: dict[TopicPartition, int], reached: dict[TopicPartition, int]) -> None:

@@ -39,6 +39,7 @@ class Group:
     """One group. `error` is the reason why its members or offsets are missing.
 
     A share group commits no offsets. Its `offsets` are its start offsets, and its coordinator computes the `share_lags`.
+    Records after a start offset may be finished too, even all of them, because the stored start offset advances late.
     """
 
     name: str
@@ -52,11 +53,18 @@ class Group:
     share_lags: dict[TopicPartition, int] = attrs.Factory(dict)
     unread: set[TopicPartition] = attrs.Factory(set)
     """The partitions for which the coordinator could not tell the offset."""
+    of_its_topics: set[TopicPartition] = attrs.Factory(set)
+    """All partitions of the topics in which it has an offset (`learn_partitions`)."""
     error: int = 0
+
+    def learn_partitions(self, by_topic: Mapping[str, Iterable[int]]) -> None:
+        """Records also wait in a partition without a commit, and a group without members does not name it."""
+        topics = {topic for topic, _ in self.offsets}
+        self.of_its_topics = {(topic, index) for topic in topics for index in by_topic.get(topic, ())}
 
     def partitions(self) -> list[TopicPartition]:
         """The partitions that the group reads. A member that is stuck at its first record has committed nothing."""
-        known = {*self.offsets, *self.unread}
+        known = {*self.offsets, *self.unread, *self.of_its_topics}
         if self.type != "share":  # its coordinator chooses the start offset at the first fetch
             for member in self.members:
                 places = (place.rpartition(":") for place in member["partitions"])

@@ -27,7 +27,7 @@ from tautolog.client.reading.partitions import NOBODY, Condition, View
 from tautolog.client.reading.totals import Row, joined, lower_bound, totals
 from tautolog.common.text import count
 from tautolog.protocol.errors import ErrorCode
-from tautolog.protocol.topic_partition import TopicPartition
+from tautolog.protocol.topic_partition import TopicPartition, by_topic_name
 
 Key = TypeVar("Key", bound=Hashable)
 
@@ -138,6 +138,9 @@ class OverviewReader:
         """Return the groups, and whether some may be missing or unread. None vanishes with its coordinator."""
         listed, error = groups.listed(link, up)
         by_name = {group.name: groups.read(link, group) for group in listed}
+        by_topic = by_topic_name(leaders)
+        for group in by_name.values():
+            group.learn_partitions(by_topic)
         is_incomplete = bool(error) or groups.lacks_coordinator(leaders, up)
         for before in self._groups:
             if is_incomplete and before.name not in by_name:

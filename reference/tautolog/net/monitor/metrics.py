@@ -19,6 +19,7 @@ from typing import Any, Final, NamedTuple, TypeAlias
 from tautolog.core.broker import Broker
 from tautolog.core.disk_state import DiskProblem
 from tautolog.core.groups.share.group import ShareGroup
+from tautolog.core.groups.share.offsets import Start
 from tautolog.core.metadata.publisher import Changes
 from tautolog.core.runtime.ports import Instant
 from tautolog.core.runtime.problems import SET_ASIDE
@@ -35,6 +36,8 @@ LEADERS_S: Final = 1.5
 SHARE_PARTITIONS_AT_ONCE: Final = 32
 _Lag: TypeAlias = tuple[str, str, int, int]
 """The group, the topic, the partition and the number of records."""
+_SharePartition: TypeAlias = tuple[str, bytes, int]
+"""The group, the id of the topic, and the partition."""
 _REPLICAS: Final = "kafka_server_replicamanager_"
 _CONTROLLER: Final = "kafka_controller_kafkacontroller_"
 
@@ -267,7 +270,10 @@ class Metrics:
             yield _single("tautolog_quorum_spare_voters", "How many more voters may fail.", quorum.spare)
 
     async def _groups(self) -> list[Family]:
-        """The committed offsets and the lags. A partition has no lag while its leader does not answer."""
+        """The committed offsets and the lags. A partition has no lag while its leader does not answer.
+
+        One commit in a topic gives all its partitions a lag, because records also wait in those without a commit.
+        """
         topics = self._broker.image.topics
         ids = {name: topic.topic_id for name, topic in topics.items()}
         offsets = [
@@ -277,16 +283,21 @@ class Metrics:
             for index, committed in partitions.items()
             if topic in topics and 0 <= index < len(topics[topic].partitions) and committed.offset >= 0
         ]
+        commits = {(group, topic, index): offset for group, topic, index, offset in offsets}
+        read_topics = dict.fromkeys((group, topic) for group, topic, _ in commits)
+        counts = {topic: len(topics[topic].partitions) for _, topic in read_topics}
         by_leader: defaultdict[int, set[TopicIdPartition]] = defaultdict(set)
-        for _, topic, index, _ in offsets:
-            by_leader[topics[topic].partitions[index].leader].add((ids[topic], index))
+        for topic, count in counts.items():
+            for index in range(count):
+                by_leader[topics[topic].partitions[index].leader].add((ids[topic], index))
         logs: dict[TopicIdPartition, range] = {}
         share_lags = asyncio.create_task(self._all_share_lags())
         for found in await asyncio.gather(*map(self._offsets, by_leader.values())):
             logs |= found
         lags = [
-            (group, topic, index, max(0, log.stop - max(log.start, offset)))
-            for group, topic, index, offset in offsets
+            (group, topic, index, max(0, log.stop - max(log.start, commits.get((group, topic, index), 0))))
+            for group, topic in read_topics
+            for index in range(counts[topic])
             if (log := logs.get((ids[topic], index))) is not None
         ]
         lags += await share_lags
@@ -313,30 +324,41 @@ class Metrics:
 
         A slice waits for the one before it only briefly, because a silent coordinator must not hide the other lags.
         """
+        topics = self._broker.image.by_id
         wanted = [
-            (group.group_id, partition)
+            (group.group_id, (topic_id, index))
             for group in self._broker.groups.groups.values()
             if isinstance(group, ShareGroup)
-            for partition in group.partitions.initialized
+            for topic_id in dict.fromkeys(topic_id for topic_id, _ in group.partitions.initialized)
+            if topic_id in topics
+            for index in range(len(topics[topic_id].partitions))
         ]
+        names = {topic_id: topics[topic_id].name for _, (topic_id, _) in wanted}
         starts = range(0, len(wanted), SHARE_PARTITIONS_AT_ONCE)
-        tasks: list[asyncio.Task[list[_Lag]]] = []
+        tasks: list[asyncio.Task[dict[_SharePartition, Start]]] = []
         for start in starts:
             groups = groupby(wanted[start : start + SHARE_PARTITIONS_AT_ONCE], key=itemgetter(0))
-            begun = [asyncio.create_task(self._share_lags(name, [*map(itemgetter(1), rows)])) for name, rows in groups]
+            begun = [asyncio.create_task(self._starts(name, [*map(itemgetter(1), rows)])) for name, rows in groups]
             tasks += begun
             await asyncio.wait(begun, timeout=LEADERS_S / len(starts))
-        return [lag for task in tasks for lag in await task]
+        found = {place: start for task in tasks for place, start in (await task).items() if not start.error}
+        lags = {place: start.lag for place, start in found.items() if start.lag >= 0}
+        lags |= await self._lags_without_start(found)
+        return [(group, names[topic_id], index, lag) for (group, topic_id, index), lag in lags.items()]
 
-    async def _share_lags(self, group_id: str, partitions: list[TopicIdPartition]) -> list[_Lag]:
-        """The unfinished records of a share group in these partitions."""
+    async def _starts(self, group_id: str, partitions: list[TopicIdPartition]) -> dict[_SharePartition, Start]:
+        """The start offsets and the lags of a share group in these partitions."""
         starts = await self._ask(self._broker.groups.share_offsets.describe, group_id, partitions)
-        topics = self._broker.image.by_id
-        return [
-            (group_id, topics[topic_id].name, index, start.lag)
-            for (topic_id, index), start in starts.items()
-            if start.lag >= 0 and topic_id in topics
-        ]
+        return {(group_id, *partition): start for partition, start in starts.items()}
+
+    async def _lags_without_start(self, starts: dict[_SharePartition, Start]) -> dict[_SharePartition, int]:
+        """All records count in a partition without a start offset, if the group has one elsewhere in the topic."""
+        read_topics = {place[:2] for place, start in starts.items() if start.offset >= 0}
+        places = [place for place, start in starts.items() if start.offset < 0 and place[:2] in read_topics]
+        if not places:
+            return {}
+        logs = await self._offsets({place[1:] for place in places})
+        return {place: len(logs[place[1:]]) for place in places if place[1:] in logs}
 
     async def _ask(self, question: Callable[..., None], *arguments: Any) -> dict[TopicIdPartition, Any]:
         """Call a function of the core whose last argument gets the answer. The answer is empty after `LEADERS_S`."""
