@@ -19,11 +19,11 @@ from wsgiref.types import StartResponse, WSGIEnvironment
 from prometheus_client import generate_latest
 
 from tautolog.client.cluster import Cluster
-from tautolog.client.errors import Failed, InvalidInput
+from tautolog.client.errors import Failed, InvalidInput, Unconfirmed
 from tautolog.client.reading.overview import Overview
 from tautolog.client.reading.totals import Row
 from tautolog.client.schemas.decoder import Decoder
-from tautolog.console import fields, records, settings, workers
+from tautolog.console import fields, records, settings, transactions, workers
 from tautolog.console.access import Access, Refused
 from tautolog.console.changes import CHANGES, MOST_BYTES
 from tautolog.console.open_letters import OpenLetters
@@ -44,6 +44,7 @@ HEADERS: Final = (
 TYPES: Final = {"html": "text/html", "css": "text/css", "js": "text/javascript", "svg": "image/svg+xml"}
 MOST_JOBS: Final = 4
 """The number of requests at the same time that open connections to the cluster."""
+UNKNOWN_OUTCOME: Final = "the outcome is unknown: the cluster may have made this change, so check before you repeat it."
 TREND: Final = 40
 """The number of points of a small chart in a table."""
 
@@ -78,6 +79,7 @@ class Application:
             "/api/records": partial(self._job, partial(records.search, cluster, decoder)),
             "/api/tail": partial(self._job, partial(records.tail, cluster, decoder)),
             "/api/value": partial(self._job, partial(records.value, cluster, decoder)),
+            "/api/transactions": partial(self._job, partial(transactions.blocking, cluster)),
             "/api/configs": partial(self._job, partial(settings.configs, cluster)),
             "/api/acls": partial(self._job, partial(settings.acls, cluster)),
             **{f"/api/{name}": partial(self._change, change) for name, change in CHANGES.items()},
@@ -167,7 +169,10 @@ class Application:
     def _change(self, change: Callable[[Cluster, Row], Row], asked: Row) -> Row:
         if not self._write:
             raise Refused(HTTPStatus.FORBIDDEN, "this console is read-only: start it with --console-write")
-        answer = self._job(partial(change, self._cluster), asked)
+        try:
+            answer = self._job(partial(change, self._cluster), asked)
+        except Unconfirmed as error:
+            raise Refused(HTTPStatus.GATEWAY_TIMEOUT, f"{UNKNOWN_OUTCOME} The cause: {error.message}") from None
         self._watch.changed()
         return answer
 

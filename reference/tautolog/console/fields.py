@@ -45,6 +45,14 @@ def flag(asked: Row, name: str) -> bool:
     return value
 
 
+def numbers(asked: Row, name: str) -> list[int]:
+    """A list of numbers, which is empty if the field is missing."""
+    found = asked.get(name, [])
+    if not isinstance(found, list):
+        raise InvalidInput(f"{name} must be a list of numbers")
+    return [number(value, f"an entry of {name}") for value in found]
+
+
 def rows(asked: Row, name: str, length: int) -> list[list[int]]:
     """A list whose entries have `length` numbers."""
     found = asked.get(name)

@@ -38,12 +38,15 @@ def search(cluster: Cluster, decoder: Decoder | None, asked: Row) -> Row:
 def tail(cluster: Cluster, decoder: Decoder | None, asked: Row) -> Row:
     """The newest records from the offsets `after` on, the newest first. `after` of the answer asks for the following ones.
 
+    The next request also repeats `topic_id` and `unseen`. `jumps` names each partition that continues elsewhere.
+
     A tail must not fall behind a busy topic. So it leaves out what does not fit into one page, and counts it in `skipped`.
     """
     after = None if asked.get("after") is None else {one[0]: one[1] for one in fields.rows(asked, "after", 2)}
+    unseen = frozenset(fields.numbers(asked, "unseen"))
     with connect(cluster) as link:
         states = _LetterStates(link, fields.text(asked, "topic"))
-        query = _query(asked, states)._replace(after=after, topic_id=fields.text(asked, "topic_id"))
+        query = _query(asked, states)._replace(after=after, unseen=unseen, topic_id=fields.text(asked, "topic_id"))
         found = Search(link, query, decoder)
         page = found.page()
         shown = [_record(record, states) for record in page.records]
@@ -51,6 +54,8 @@ def tail(cluster: Cluster, decoder: Decoder | None, asked: Row) -> Row:
         "records": shown,
         "after": sorted(((found.after or {}) | found.ends).items()),  # a partition without a leader keeps its offset
         "topic_id": found.topic_id,
+        "unseen": sorted(found.unseen),
+        "jumps": found.jumps,
         "skipped": 0 if after is None else sum(high - low for low, high in page.left.values()),
         "problems": page.problems,
     }

@@ -1,6 +1,7 @@
 """The page of the console in a real browser. Each test also fails for any error in the browser."""
 
 import asyncio
+import contextlib
 import json
 import os
 import signal
@@ -16,6 +17,7 @@ from support.tiered import tiered_topics
 from support.wire.raw_client import RawClient
 from support.workers import Environment, running, until
 from tautolog.cli.main import tautolog
+from tautolog.client.cluster import Cluster
 from tautolog.protocol.records.record import Record
 from tautolog.sim import requests
 from tautolog.worker import Retry
@@ -231,6 +233,77 @@ def test_reset_needs_a_preview_of_the_same_values(tab, served, url):
     click(tab, "Reset")
     tab.shows("was reset in 1 partition")
     assert committed() == 5
+
+
+def test_reset_keeps_the_records_that_arrive_after_its_preview(tab, served, url):
+    with RawClient(served.address) as client:
+        client.create("arriving")
+        client.produce("arriving", [b"v"] * 2)
+        commit(client, "arriving", "arriving", {0: 0})
+        tab.visit(f"{url}#group?name=arriving", "Offsets 1")
+        click(tab, "Reset offsets")
+        fill(tab, to="latest")
+        click(tab, "Preview")
+        tab.shows("skips 2")
+        client.produce("arriving", [b"later"])
+    click(tab, "Reset")
+    tab.shows("was reset in 1 partition")
+    (row,) = ask(url, "reset-group", group="arriving", topic="arriving", to="latest", dry_run=True)[1]["offsets"]
+    assert (row["before"], row["after"]) == (2, 3)
+
+
+def test_reset_of_a_share_group_tells_of_its_finished_records(tab, serve):
+    from confluent_kafka import ShareConsumer
+
+    settings = {f"{name}.num.partitions": 1 for name in ("offsets.topic", "share.coordinator.state.topic")}
+    broker = serve(settings, arguments=("--console=127.0.0.1:0", "--console-write"))
+    url = console_url(broker)
+
+    def partitions():
+        group = ask(url, "state", group="jobs")[1].get("reading", {}).get("group") or {}
+        return [(row["committed"], row["end"], row["lag"]) for row in group.get("partitions", [])]
+
+    config = {"bootstrap.servers": broker.bootstrap, "group.id": "jobs"}
+    with RawClient(broker.address) as client, contextlib.closing(ShareConsumer(config)) as member:
+        client.create("jobs")
+        member.subscribe(["jobs"])
+        wait_for(lambda: not member.poll(0.2) and partitions() == [(0, 0, 0)])
+        client.produce("jobs", [b"job"] * 10)
+        wait_for(lambda: member.poll(0.2))
+        member.commit_sync()
+    wait_for(lambda: partitions() == [(0, 10, 0)])
+    tab.visit(f"{url}#group?name=jobs", "Start offset")
+    assert "Committed" not in tab.run("document.body.innerText")
+    click(tab, "Reset offsets")
+    click(tab, "Preview")
+    tab.shows("0\t0\treads up to 10 again")
+    fill(tab, to="latest")
+    click(tab, "Preview")
+    tab.shows("0\t10\tno change")
+    tab.visit("about:blank", "")
+    assert "is a share group" in ask(url, "reset-group", group="jobs", topic="jobs", to="current")[1]["error"]
+
+
+def test_topic_and_group_name_their_open_transaction(tab, served, url):
+    with RawClient(served.address) as client:
+        client.create("held")
+        commit(client, "held", "held", {0: 0})
+    with Cluster(served.bootstrap, {}).producer(transactional_id="stuck-billing") as producer:
+        producer.init_transactions()
+        producer.begin_transaction()
+        producer.send("held", b"v").get()
+        for view in ("records", "group"):
+            tab.visit("about:blank", "")
+            tab.visit(f"{url}#{view}?name=held", "stuck-billing")
+        producer.abort_transaction()
+
+
+def test_change_without_a_response_has_an_unknown_outcome(tab, url):
+    tab.visit(f"{url}#topic?name=orders", "Send record")
+    tab.run("window.fetch = () => Promise.reject(new DOMException('', 'TimeoutError'))")
+    click(tab, "Send record")
+    click(tab, "Send")
+    tab.shows("The outcome is unknown")
 
 
 def test_tail_pauses_and_shows_decoded_values(tab, served, url, registry):

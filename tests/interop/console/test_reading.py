@@ -54,7 +54,8 @@ def test_tail_gives_each_new_record_once_and_counts_what_it_leaves_out(served, u
         after = [[0, 2], [1, 1]]
         assert follow([[0, 0]]) == (["2", "1", "0"], after, 0)  # partition 1 is new to this page
         assert follow(after) == ([], after, 0)
-        assert follow([[0, 2], [1, 99]]) == (["2"], after, 0)  # as after the topic was created again
+        assert follow([[0, 2], [1, 99]]) == ([], after, 0)  # as after an unclean election
+        assert "has lost its last records" in ask(url, "tail", topic="tailed", after=[[1, 99]])[1]["jumps"][0]
         write(client, "tailed", numbered(100, 180))
     assert follow(after) == ([str(at) for at in range(179, 129, -1)], [[0, 82], [1, 1]], 30)
     assert follow(after, text="101") == (["101"], [[0, 82], [1, 1]], 0)
@@ -97,6 +98,18 @@ def test_search_decodes_whole_values_and_tells_failures_apart(served, url, regis
     assert page["records"][0]["decoded"]["value"]["registry_failed"]
     assert "is not available" in page["problems"][0]
     assert page["records"][-1]["decoded"]["value"] == good
+
+
+def test_decoded_string_matches_without_its_quotes(served, url, registry):
+    prefix = registry.add('"string"')
+    keys = [prefix + bytes([2 * len(key)]) + key for key in (b'user "1"', b'user "12"')]
+    with RawClient(served.address) as client:
+        client.create("string-keys")
+        write(client, "string-keys", [Record(at, at, key, b"v", []) for at, key in enumerate(keys)])
+    wait_for(lambda: not ask(url, "records", topic="string-keys")[1]["problems"])  # the registry may just have failed
+    for typed in ('user "1"', json.dumps('user "1"')):
+        found = ask(url, "records", topic="string-keys", exact_key=typed)[1]["records"]
+        assert [record["offset"] for record in found] == [0]
 
 
 def test_search_decodes_only_the_batches_that_can_match(served, monkeypatch):

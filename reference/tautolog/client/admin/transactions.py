@@ -128,20 +128,23 @@ def hanging(link: Link, topics: Sequence[str] | None, older_than_ms: float) -> l
     for topic in metadata.topics:
         _check(link, f"topic {topic.name}", topic.error_code)
     latest_ms = time.time() * 1000 - older_than_ms
-    found = _open_in(link, partitions.leaders(metadata))
+    found = open_in(link, partitions.leaders(metadata))
     return _unknown(link, [one for one in found if not older_than_ms or one.last_timestamp_ms <= latest_ms])
 
 
 def blocking(link: Link, leaders: dict[TopicPartition, int]) -> list[OpenInPartition]:
     """Return the hanging transactions of any age in these partitions. Without an open transaction, this only asks for offsets."""
-    ends = partitions.offsets(
-        link, leaders, LATEST
-    )  # first, so that a record which arrives meanwhile makes no difference
-    stable = partitions.offsets(link, leaders, LATEST, committed=True)
-    held = {at: leaders[at] for at, offset in stable.items() if offset < ends.get(at, 0)}
+    held = {partition: leaders[partition] for partition in held_up(link, leaders)}
     if not held or visibility.hidden(link, ResourceType.TRANSACTIONAL_ID, by_acls=False):
         return []
-    return _unknown(link, _open_in(link, held))
+    return _unknown(link, open_in(link, held))
+
+
+def held_up(link: Link, leaders: dict[TopicPartition, int]) -> dict[TopicPartition, int]:
+    """Return the last stable offsets of the partitions that have an open transaction, and whose leaders respond."""
+    ends = partitions.offsets(link, leaders, LATEST)  # first, so that a record which arrives meanwhile is not hidden
+    stable = partitions.offsets(link, leaders, LATEST, committed=True)
+    return {partition: offset for partition, offset in stable.items() if offset < ends.get(partition, 0)}
 
 
 def abort_hanging(link: Link, topic: str, partition: int, offset: int) -> OpenInPartition:
@@ -152,7 +155,7 @@ def abort_hanging(link: Link, topic: str, partition: int, offset: int) -> OpenIn
         raise Failed(
             f"partition {place} does not exist on {link.cluster}, or this user is not authorized to describe it"
         )
-    found = next((one for one in _open_in(link, {(topic, partition): leader}) if one.offset == offset), None)
+    found = next((one for one in open_in(link, {(topic, partition): leader}) if one.offset == offset), None)
     if found is None:
         raise Failed(
             f"no open transaction begins at offset {offset} of {place}; see tautolog transaction list --hanging"
@@ -183,11 +186,12 @@ def _unknown(link: Link, found: Sequence[OpenInPartition]) -> list[OpenInPartiti
     unknown = [one for one in found if (one.producer_id, one.topic, one.partition) not in known]
     leaders = partitions.leaders(link.metadata(sorted({one.topic for one in unknown})))
     wanted = {(one.topic, one.partition) for one in unknown}
-    still = {one[:4] for one in _open_in(link, {at: leader for at, leader in leaders.items() if at in wanted})}
+    still = {one[:4] for one in open_in(link, {at: leader for at, leader in leaders.items() if at in wanted})}
     return [one for one in unknown if one[:4] in still]
 
 
-def _open_in(link: Link, leaders: dict[TopicPartition, int]) -> list[OpenInPartition]:
+def open_in(link: Link, leaders: dict[TopicPartition, int]) -> list[OpenInPartition]:
+    """Return the transactions that are open in these partitions, as their leaders know them."""
     led: dict[int, list[TopicPartition]] = {}
     for (topic, index), leader in leaders.items():
         if leader == NOBODY:

@@ -11,6 +11,7 @@ broker may still be reading them from its disk or its object store. So the searc
 
 from __future__ import annotations
 
+import json
 import math
 import time
 from collections import deque
@@ -64,7 +65,9 @@ class Query(NamedTuple):
     value if that is None. It must be a dead letter whose reason contains `reason`. `has_state` gets the partition and the
     record of a dead letter, and must accept them.
 
-    With `after`, each partition begins at its offset there, unless the topic no longer has the id `topic_id`.
+    With `after`, each partition begins at its offset there, unless the topic no longer has the id `topic_id`. A partition
+    that `after` lacks is new, so it begins at its start. One that is `unseen` has not responded so far, and begins at its
+    end, because its records may be old.
     """
 
     topic: str
@@ -79,6 +82,7 @@ class Query(NamedTuple):
     header: tuple[str, bytes | None] | None = None
     reason: str = ""
     has_state: Callable[[int, Record], bool] | None = None
+    unseen: frozenset[int] = frozenset()
 
 
 class DecodedField(NamedTuple):
@@ -143,13 +147,16 @@ class Search:
     """The search for one page. Raises `Failed` if the topic cannot be read.
 
     With a `decoder`, a query also matches the JSON of a key or a value. `ends` has the end offset of each partition that answered.
-    `after` is that of the query, or empty if the topic was created again.
+    `after` is that of the query, or empty if the topic was created again. `unseen` has the partitions whose end the query
+    still does not know, and `jumps` says which partitions do not continue at `after`.
     """
 
     def __init__(self, link: Link, query: Query, decoder: Decoder | None = None) -> None:
         self.ends: dict[int, int] = {}
         self.after = query.after
         self.topic_id = ""
+        self.unseen = set(query.unseen)
+        self.jumps: list[str] = []
         self._decoder = decoder
         self._link = link
         self._query = query
@@ -198,8 +205,9 @@ class Search:
         if not leaders:
             raise Failed(f"topic {query.topic} has no partition {query.partition}")
         self.topic_id = metadata.topics[0].topic_id.hex()
-        if self.after and query.topic_id not in {"", self.topic_id}:
+        if self.after is not None and query.topic_id not in {"", self.topic_id}:
             self.after = {}
+            self.unseen.clear()
         written: dict[TopicPartition, int] = {}
         if query.left is None:  # later pages only continue the ranges of the first one
             written = partitions.offsets(link, leaders, LATEST)  # before `ends`, so that new records do not look hidden
@@ -214,6 +222,8 @@ class Search:
             index = partition[1]
             if partition not in starts or partition not in ends or partition not in at_time:
                 self._problems[f"partition {index} was skipped, because its leader is not responding"] = None
+                if self.after is None:
+                    self.unseen.add(index)
                 continue
             end = self.ends[index] = ends[partition]
             has_advanced = self.after is not None and self.after.get(index, 0) < end  # a tail soon gets the rest
@@ -225,12 +235,23 @@ class Search:
                 "time": end if at_time[partition] < 0 else at_time[partition],
             }
             low, high = (first.get(kind, 0), end) if query.left is None else query.left.get(index, (0, 0))
-            if self.after is not None and self.after.get(index, 0) <= end:  # or the log has lost its end
-                low = max(low, self.after.get(index, 0))
+            if self.after is not None:
+                low = max(low, self._first_new(index, self.after.get(index, 0), end))
             low, high = max(low, starts[partition]), min(high, end)
             if low < high:
                 scans[index] = _Scan(index, leader, low, high)
         return scans
+
+    def _first_new(self, index: int, after: int, end: int) -> int:
+        """Return the offset from which the records of a partition are known to be new."""
+        if index in self.unseen:
+            self.unseen.remove(index)
+            self.jumps.append(f"partition {index} has returned, and is followed from offset {end} on")
+            return end
+        if after > end:
+            self.jumps.append(f"partition {index} has lost its last records, and is followed from offset {end} on")
+            return end
+        return after
 
     def _continues(self, scan: _Scan) -> bool:
         if scan.finished or scan.low >= scan.high:
@@ -306,6 +327,8 @@ class Search:
             field = None if self._decoder is None else self._decode(getattr(self._decoder, part), data, record)
             if field is not None:
                 forms.append(field.text.encode())
+                if field.text.startswith('"'):  # nobody types the quotes and the escapes of a plain string
+                    forms.append(json.loads(field.text).encode(errors="replace"))
                 decoded.append((part, field._replace(text=field.text[:SHOWN_BYTES], cut=len(field.text) > SHOWN_BYTES)))
             if not any(contained in form for form in forms) or (exact and exact not in forms):
                 return None

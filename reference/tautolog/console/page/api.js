@@ -13,6 +13,12 @@ export async function ask(method, body = {}, timeoutMs = 120_000) {
   return data;
 }
 
+/** Ask for a change. If the response is lost, the change may have been made nevertheless. */
+export const change = (...request) => ask(...request).catch((error) => {
+  if (error.status) throw error;
+  throw new Error(`The outcome is unknown: the cluster may have made this change, so check before you repeat it. ${error.message}`);
+});
+
 export function keepToken(token) {
   sessionStorage.token = token.replace(/[^!-~]/g, ""); // a header cannot have other characters
 }

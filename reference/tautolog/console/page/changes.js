@@ -1,6 +1,6 @@
 // The dialogs that change the cluster. An address can neither open nor fill them, so a link cannot prepare a change.
 
-import { ask } from "./api.js";
+import { ask, change } from "./api.js";
 import { address, count, figure, h, number } from "./parts.js";
 
 const field = (title, name, more) => h("label", title, h("input", { name, autocomplete: "off", spellcheck: "false", ...more }));
@@ -72,7 +72,7 @@ export function sendRecord(topic, registry) {
   open(`Send a record to ${topic}`, fields, [h("button.primary", "Send")], async (given) => {
     const value = { text: given.value, base64: { base64: given.value?.replace(/\s/g, "") }, null: null }[given.kind];
     const record = { key: given.key || null, value, headers: pairs(given.headers), partition: optional(given.partition) };
-    const { partition, offset } = await ask("send", { topic, record });
+    const { partition, offset } = await change("send", { topic, record });
     return h("p.notice.good", `Sent to partition ${partition} at offset ${offset}.`);
   });
 }
@@ -85,7 +85,7 @@ export function createTopic() {
   ];
   open("Create a topic", fields, [h("button.primary", "Create")], async (given) => {
     const [topic, configs] = [given.topic.trim(), Object.fromEntries(pairs(given.configs))];
-    await ask("create-topic", { topic, configs, partitions: optional(given.partitions), replication_factor: optional(given.replicas) });
+    await change("create-topic", { topic, configs, partitions: optional(given.partitions), replication_factor: optional(given.replicas) });
     location.hash = address("topic", { name: topic });
   });
 }
@@ -98,7 +98,7 @@ export function deleteTopic(topic, row, groups) {
     field("To confirm, type the name of the topic", "confirmation", { required: true }),
   ];
   open(`Delete the topic ${topic}`, fields, [h("button.danger", "Delete")], async (given) => {
-    await ask("delete-topic", { topic, confirmation: given.confirmation.trim() });
+    await change("delete-topic", { topic, confirmation: given.confirmation.trim() });
     location.hash = "#topics";
   });
 }
@@ -111,46 +111,55 @@ export function editConfig(topic, { name, value, source }, done) {
     /^(local\.)?retention\.|^cleanup\.policy$/.test(name) && h("p.notice.warn.wide", "This config can delete records. They cannot be restored."),
   ];
   open(`Change a config of ${topic}`, fields, source === "topic" ? [save, remove] : [save], async (given, button) => {
-    await ask("alter-topic", { topic, configs: { [name]: button === remove ? null : given.value.trim() } });
+    await change("alter-topic", { topic, configs: { [name]: button === remove ? null : given.value.trim() } });
     done();
   });
 }
 
 /** The first click shows the new offsets, and the second one sets them. Only an `own` topic is preselected. */
-export function resetGroup(group, own, others) {
+export function resetGroup(group, own, others, isShare) {
   const topics = [...own, ...others].map((name) => [name, name]);
   if (!own.length) topics.unshift(["", "Choose a topic"]);
-  let previewed = false;
-  const targets = [["earliest", "The oldest record"], ["latest", "The end"], ["time", "A time"], ["offset", "An offset"], ["current", "The committed offset"]];
+  let previewed = null; // the offsets that the preview shows
+  const targets = [["earliest", "The oldest record"], ["latest", "The end"], ["time", "A time"], ["offset", "An offset"]];
+  if (!isShare) targets.push(["current", "The committed offset"]);
   const later = [["auto", "Again if it moves backwards"], ["keep", "Stay finished (--keep)"], ["again", "Run again (--again)"]];
   const sent = [["refuse", "Refuse a replay"], ["same", "Receivers skip them (--same-ids)"]];
   const extra = { time: field("Local time", "time", { type: "datetime-local", step: 1, required: true }), offset: field("Offset", "offset", { ...PARTITION, required: true }) };
   const fields = [
     choice("Topic", "topic", topics), field("Partition", "partition", { ...PARTITION, placeholder: "all" }),
-    dependent(choice("Move to", "to", targets), extra), choice("Later messages that workers have finished", "later", later),
-    choice("Unchanged records that workers send again", "sent", sent), hint("The group must have no members."),
+    dependent(choice("Move to", "to", targets), extra),
+    !isShare && choice("Later messages that workers have finished", "later", later),
+    !isShare && choice("Unchanged records that workers send again", "sent", sent),
+    hint("The group must have no members.", isShare && " It gets all records from the new offset on, also finished ones."),
   ];
   const button = h("button.primary", "Preview");
   const arm = (value) => { previewed = value; button.textContent = value ? "Reset" : "Preview"; };
   const { form, result } = open(`Reset the group ${group}`, fields, [button], async (given) => {
     const to = { offset: given.offset, time: `@${Math.max(0, new Date(given.time))}ms` }[given.to] ?? given.to;
-    const [dry_run, asked] = [!previewed, JSON.stringify(given)];
-    arm(false);
+    const asked = JSON.stringify(given);
+    const confirmed = previewed;
+    arm(null);
     const choices = { later: given.later === "auto" ? "" : given.later, same_ids: given.sent === "same" };
-    const { offsets, warning } = await ask("reset-group", { group, topic: given.topic, partition: optional(given.partition), to, dry_run, ...choices });
-    if (!dry_run) return h("p.notice.good", `The group was reset in ${count(offsets.length, "partition")}.`);
+    const body = { group, topic: given.topic, partition: optional(given.partition), to, ...choices };
+    if (confirmed) {
+      const { offsets } = await change("reset-group", { ...body, previewed: confirmed });
+      return h("p.notice.good", `The group was reset in ${count(offsets.length, "partition")}.`);
+    }
+    const { offsets, warning } = await ask("reset-group", { ...body, dry_run: true });
     if (asked !== JSON.stringify(Object.fromEntries(new FormData(form)))) return h("div"); // the preview is for other values
-    arm(true);
-    return warning ? h("div", h("p.notice.bad", `Warning: ${warning}.`), preview(offsets)) : preview(offsets);
+    arm(offsets);
+    const table = preview(offsets, isShare, given.later === "again");
+    return warning ? h("div", h("p.notice.bad", `Warning: ${warning}.`), table) : table;
   });
-  form.oninput = () => { arm(false); result.replaceChildren(); };
+  form.oninput = () => { arm(null); result.replaceChildren(); };
 }
 
 /** `row` is one of the waiting keys of the group. */
 export function retryKey(group, { key, topic }, done) {
   const fields = [hint("The attempt counts like any other. If it is the last one and fails, the message becomes a dead letter.")];
   open(`Retry the key ${key} now`, fields, [h("button.primary", "Retry")], async () => {
-    await ask("retry-key", { group, key, topic }).finally(done);
+    await change("retry-key", { group, key, topic }).finally(done);
     return h("p.notice.good", "The attempt has succeeded, and the key goes on.");
   });
 }
@@ -161,13 +170,22 @@ export function giveUpKey(group, { key, topic, queued }, done) {
     hint("Later messages are processed as usual. You can redrive the dead letters."),
   ];
   open(`Give up the key ${key}`, fields, [h("button.danger", "Give up")], async () => {
-    const { letters } = await ask("give-up-key", { group, key, topic }, 86_400_000).finally(done);
+    const { letters } = await change("give-up-key", { group, key, topic }, 86_400_000).finally(done);
     return h("p.notice.good", `The key was given up: ${count(letters, "dead letter")}.`);
   });
 }
 
-function preview(offsets) {
-  const effect = ({ before, after }) => (before == null ? "new" : before === after ? "no change" : before > after ? `reads ${number(before - after)} again` : h("span.warn", `skips ${number(after - before)}`));
+/** `again` says that workers repeat what they have finished after the new offset. Only they know how much that is. */
+function preview(offsets, isShare, again) {
+  const amount = (value) => `${isShare ? "up to " : ""}${number(value)}`;
+  function effect({ before, after, end, repeated, skipped }) {
+    if (before == null) return "new";
+    const parts = [];
+    if (skipped) parts.push(h("span.warn", `skips ${amount(skipped)}`));
+    if (repeated) parts.push(`reads ${amount(repeated)} again`);
+    else if (again && after < end) parts.push("repeats finished messages");
+    return parts.length ? parts.flatMap((part) => [", ", part]).slice(1) : "no change";
+  }
   const head = h("tr", ["Partition", "Now", "After"].map((title) => h("th.number", title)), h("th", "Effect"));
   const rows = offsets.map((row) => h("tr", [row.partition, number(row.before), number(row.after)].map((cell) => h("td.number", cell)), h("td", effect(row))));
   return h("div.preview", h("table", { "aria-label": "New offsets" }, h("thead", head), h("tbody", rows)));

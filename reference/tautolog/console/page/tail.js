@@ -6,6 +6,7 @@ import { filtered, filters, row, titles } from "./records.js";
 
 const PAUSE_MS = 1000;
 const MOST_ROWS = 300;
+const MAX_JUMPS = 10;
 // The states of a tail, with their tones.
 const CONNECTING = ["Connecting…", "dim"];
 const LIVE = ["Live.", "dim"];
@@ -16,6 +17,7 @@ const INTERRUPTED = ["Interrupted, trying again.", "bad"];
 export function tail(query) {
   let [current, paused] = [null, false]; // the answers for an earlier filter are dropped
   const [list, progress, notice] = [h("div"), h("span", { role: "status" }), h("p.notice.bad", { role: "status" })];
+  const jumps = h("p.notice.warn", { role: "status" });
   const pause = h("button", { onclick: () => { paused = !paused; describe(); } });
   const form = h("form.card.fields", { role: "search", onsubmit: (event) => { event.preventDefault(); start(); } }, filters(query), h("button.primary", "Filter"));
 
@@ -35,6 +37,7 @@ export function tail(query) {
     current = { body: filtered(query.name, given), seen: 0, skipped: 0, state: CONNECTING };
     paused = false;
     list.replaceChildren();
+    jumps.replaceChildren();
     describe();
     setTimeout(poll, 0, current);
   }
@@ -55,6 +58,9 @@ export function tail(query) {
     mine.state = page.error ? INTERRUPTED : page.problems.length ? PARTIAL : LIVE;
     if (page.error) return describe();
     mine.body.topic_id = page.topic_id;
+    mine.body.unseen = page.unseen;
+    jumps.append(...page.jumps.map((jump) => `${sentence(jump)} `));
+    for (const old of [...jumps.childNodes].slice(0, -MAX_JUMPS)) old.remove();
     [mine.body.after, mine.seen, mine.skipped] = [page.after, mine.seen + page.records.length, mine.skipped + page.skipped];
     list.prepend(...page.records.map((record) => row(record)));
     for (const old of [...list.children].slice(MOST_ROWS)) if (!old.open) old.remove();
@@ -62,5 +68,5 @@ export function tail(query) {
   }
 
   start();
-  return [form, h("section.card", h("div.bar", h("h2", "Newest records"), h("span.dim", progress), pause), notice, h("div.scroll", titles(), list))];
+  return [form, h("section.card", h("div.bar", h("h2", "Newest records"), h("span.dim", progress), pause), notice, jumps, h("div.scroll", titles(), list))];
 }

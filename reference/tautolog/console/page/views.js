@@ -123,6 +123,33 @@ function topics(_query, { write }) {
   return [heading(h("h1", "Topics"), action(write, "Create topic", createTopic)), table("Topics", columns, read, { empty: NO_TOPICS })];
 }
 
+/** The transactions that have held up the readers of these topics for a while. Without any, the table is hidden. */
+function openTransactions(topics) {
+  let rows = [];
+  let busy = false;
+  const columns = [
+    text("Transactional id", "id", (id, row) => id ?? h("i.dim", { title: row.why }, "unknown")),
+    amount("Producer id", "producer_id", (id) => id ?? "?"), TOPIC, text("Partition", "partition"),
+    amount("Hides from offset", "offset"),
+    amount("Open for", "open_ms", (ms) => (ms == null ? "?" : `${number(Math.round(ms / 1000))} s`)),
+    amount("Timeout", "timeout_ms", (ms) => (ms == null ? "?" : `${number(ms / 1000)} s`)),
+  ];
+  const list = table("Open transactions", columns, () => rows, { size: 5, filtered: false });
+  const advice = ["Consumers of committed records wait until these end. See ", h("code", "tautolog transaction --help"), "."];
+  list.append(h("div.bar.last", h("span", advice)));
+  list.hidden = true;
+  const draw = list.update;
+  return live(list, async () => {
+    if (busy || !topics().length) return;
+    busy = true;
+    // The other parts of the page report a cluster that does not respond.
+    rows = await ask("transactions", { topics: topics() }).then(({ transactions }) => transactions, () => []);
+    busy = false;
+    list.hidden = !rows.length;
+    draw();
+  });
+}
+
 function topicHead(name, current, { write, registry }) {
   const tab = (view, label) => h("a", { href: address(view, { name }), "aria-current": view === current && "page" }, label);
   let [row, readers] = [{}, []];
@@ -135,6 +162,7 @@ function topicHead(name, current, { write, registry }) {
       readers = r.groups.filter(({ topics }) => topics.includes(name)).map(({ group }) => group);
     })),
     h("nav", { "aria-label": "Topic" }, tab("topic", "Overview"), tab("records", "Records"), tab("tail", "Live tail"), tab("configs", "Configs")),
+    openTransactions(() => [name]),
   ];
 }
 
@@ -203,22 +231,31 @@ function waitingKeys(group, write) {
 
 function group({ name }, { write }) {
   let [own, others] = [[], []];
-  const reset = action(write, "Reset offsets", () => resetGroup(name, own, others));
+  let isShare = false;
+  const reset = action(write, "Reset offsets", () => resetGroup(name, own, others, isShare));
   const next = (at, row) => link("records", { name: row.topic, partition: row.partition, from: "offset", at }, number(at));
   const committed = (_, row) => (row.has_no_commit ? h("i.dim", "none") : figure(row, "committed", next));
-  const offsets = [
-    TOPIC, text("Partition", "partition"), text("Member", "member"), amount("Committed", "committed", committed),
-    measured("End", "end"), RATE, LAG,
-  ];
   const lacksRows = (r) => (r.group ? r.group.is_unread : lacksGroups(r));
+  const offsets = (position, lag) => table("Offsets",
+    [TOPIC, text("Partition", "partition"), text("Member", "member"), amount(position, "committed", committed),
+      measured("End", "end"), RATE, measured(lag, "lag")],
+    (r) => r.group?.partitions ?? [],
+    { size: 25, empty: "The group has committed no offsets, and has no partitions.", lacksRows });
+  const ofConsumers = offsets("Committed", "Lag");
+  const ofShareGroup = offsets("Start offset", "Lag (unfinished)");
+  ofShareGroup.append(h("div.bar.last", "All records before the start offset are finished, and later ones may be too."));
   const members = [text("Member", "member"), text("Client", "client"), text("Host", "host"), text("Partitions", "partitions", (places) => places.join(", "))];
   return [
     heading(title("groups", "Groups", name), live(reset, (r) => {
       own = r.groups.find((row) => row.group === name)?.topics ?? [];
       others = r.topics.filter((row) => !internal(row) && !own.includes(row.topic)).map((row) => row.topic);
       reset.hidden = !r.group;
+      isShare = r.group?.type === "share";
+      ofConsumers.hidden = isShare;
+      ofShareGroup.hidden = !isShare;
     })),
     missing("group", (r) => r.group),
+    openTransactions(() => own),
     facts((r) => {
       const row = r.groups.find((one) => one.group === name) ?? {};
       return {
@@ -228,8 +265,8 @@ function group({ name }, { write }) {
     }),
     chart("Lag", "warn", (r) => r.lags),
     waitingKeys(name, write),
-    table("Offsets", offsets, (r) => r.group?.partitions ?? [],
-      { size: 25, empty: "The group has committed no offsets, and has no partitions.", lacksRows }),
+    ofConsumers,
+    ofShareGroup,
     table("Members", members, (r) => r.group?.members ?? [],
       { size: 25, empty: "The group has no members.", lacksRows }),
   ];
