@@ -15,13 +15,13 @@ except ImportError:
 
 from tautolog.common.oauth import OAuthToken
 from tautolog.common.text import escape_record
+from tautolog.worker.decoders.schema_registry import SchemaRegistry
 from tautolog.worker.errors import Reject, Retry, SendError, UsageError, WorkerError
 from tautolog.worker.idempotency.interface import once
 from tautolog.worker.message import Message
 from tautolog.worker.schedules.tick import Tick
 from tautolog.worker.telemetry.logs import hide_credentials, name_group
 from tautolog.worker.testing import AsyncTestClient, TestClient
-from tautolog.worker.values.schema_registry import SchemaRegistry
 from tautolog.worker.worker import Worker
 
 __all__ = [

@@ -20,6 +20,8 @@ from tautolog.client.schedule_topics import DEAD, SCHEDULE_NAME, topic_of_schedu
 from tautolog.common.passwords import takes_passwords
 from tautolog.worker.connections.credentials import CREDENTIALS, Credentials
 from tautolog.worker.connections.tokens import PROVIDER, Tokens
+from tautolog.worker.decoders.hints import local_types
+from tautolog.worker.decoders.schema_registry import SchemaRegistry
 from tautolog.worker.django_hooks.setup import undo_if_imported_again
 from tautolog.worker.errors import SendError, UsageError
 from tautolog.worker.group.owned import Occupied
@@ -46,8 +48,6 @@ from tautolog.worker.subscription.subscription import (
     check_middleware,
     errors_to_wait_on,
 )
-from tautolog.worker.values.hints import local_types
-from tautolog.worker.values.schema_registry import SchemaRegistry
 
 log = logging.getLogger("tautolog.worker")
 
@@ -385,7 +385,7 @@ class Worker:
 
         The worker then stops starting handlers, and waits up to `stop_seconds` for the running ones. `ready` is called with a one-line
         description of the worker once it has joined the group. Within a `TestClient`, which runs the handlers itself, this method only
-        waits for `stop`.
+        waits for `stop`. A worker whose save Redis refuses after a handler's commands also waits until Redis takes it.
         """
         with self._stopping.run() as stopping:
             if self.outgoing.in_test is not None:

@@ -16,8 +16,8 @@ from support.servers.schema_registry import ORDER, TEA, mock_registry
 from support.workers import Environment, running, until
 from tautolog.testing.schema_registry.served import ServedRegistry
 from tautolog.worker import AsyncTestClient, Message, SchemaRegistry, SendError, TestClient, UsageError, Worker
+from tautolog.worker.decoders.unknown_schemas import MAX_WAITS
 from tautolog.worker.store import StoreError
-from tautolog.worker.values.unknown_schemas import MAX_WAITS
 
 
 def test_late_thread_writes_nothing_and_its_key_waits(tmp_path):
@@ -151,7 +151,7 @@ def test_messages_wait_for_a_lagging_registry_but_only_one_for_a_missing_id(monk
 
 
 def test_registry_that_is_down_is_waited_for(broker, monkeypatch):
-    for module in ("client.schemas.registry", "worker.values.schema_registry"):
+    for module in ("client.schemas.registry", "worker.decoders.schema_registry"):
         monkeypatch.setattr(f"tautolog.{module}.PAUSE_SECONDS", 0.01)
     env, got, answering = Environment(broker.bootstrap), [], threading.Event()
     worker = env.worker()

@@ -9,10 +9,11 @@ from typing import Any, Final
 
 import attrs
 
-from tautolog.worker.encoding.plain_parts import refuse_changed_parts
+from tautolog.worker.encoding.parts import Converted, inspect_parts
 
 _MASK: Final = "**********"
 """What pydantic writes in the place of a secret."""
+_MASK_BYTES: Final = _MASK.encode()
 
 
 def encode(value: object) -> bytes | None:
@@ -28,25 +29,38 @@ def encode(value: object) -> bytes | None:
         return bytes(value)
     if isinstance(value, str):
         return value.encode()
-    from pydantic_core import PydanticSerializationError, to_json, to_jsonable_python  # noqa: PLC0415  # bytes need no pydantic
-
     if isinstance(value, Iterator):  # the checks read it again
         value = list(value)
+    converted: Converted = []
+    text = _json(value, converted)
+    for model, read_back in converted:
+        read_back.refuse_if_changed(model, text if model is value else _json(model), _json)
+    return text
+
+
+def _json(value: object, converted: Converted | None = None) -> bytes:
+    """Write a value, and add its models with conversions to `converted`."""
+    import pydantic_core  # noqa: PLC0415  # bytes need no pydantic
+
     try:
-        text = to_json(value, by_alias=True, inf_nan_mode="strings", fallback=_fields)  # JSON has no NaN
-        refuse_changed_parts(value)
-        if _MASK.encode() in text:
-            _refuse_masked_secrets(value)
+        exclude = inspect_parts(value, [] if converted is None else converted) or None
+    except RecursionError:  # pydantic reports the cycle
+        exclude = None
+    try:  # JSON has no NaN
+        text = pydantic_core.to_json(value, by_alias=True, exclude=exclude, inf_nan_mode="strings", fallback=_fields)
+        if _MASK_BYTES in text:
+            _refuse_masked_secrets(value, exclude)
         if b"null" in text:  # a model writes it for `inf` and `nan`, too, but keeps them in this form
-            exact = to_json(to_jsonable_python(value, by_alias=True, fallback=_fields), inf_nan_mode="strings")
+            plain = pydantic_core.to_jsonable_python(value, by_alias=True, exclude=exclude, fallback=_fields)
+            exact = pydantic_core.to_json(plain, inf_nan_mode="strings")
             if exact.count(b"null") < text.count(b"null") and (b'Infinity"' in exact or b'"NaN"' in exact):
                 return exact
-    except PydanticSerializationError as error:
+    except pydantic_core.PydanticSerializationError as error:
         raise TypeError(f"a {type(value).__name__} cannot be written as JSON: {error}") from None
     return text
 
 
-def _refuse_masked_secrets(value: object) -> None:
+def _refuse_masked_secrets(value: object, exclude: Any) -> None:
     """The receiver would take the stars for the secret. Sending the secret could leak it, so the user decides."""
     from pydantic import Secret, SecretBytes, SecretStr  # noqa: PLC0415  # bytes need no pydantic
     from pydantic_core import SchemaSerializer, core_schema  # noqa: PLC0415  # same
@@ -68,7 +82,7 @@ def _refuse_masked_secrets(value: object) -> None:
             for pair in zip(given, written, strict=False):
                 check(*pair)
 
-    check(dump(value), dump(value, mode="json", fallback=_fields))
+    check(dump(value, exclude=exclude), dump(value, mode="json", exclude=exclude, fallback=_fields))
 
 
 def _fields(value: object) -> dict[str, object]:

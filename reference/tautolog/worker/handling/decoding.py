@@ -21,6 +21,9 @@ from typing import TYPE_CHECKING, Annotated, Any, Literal, NewType, get_args, ge
 from tautolog.common.extras import how_to_install
 from tautolog.worker.clock import now_ms
 from tautolog.worker.dead_letters import one_line, reason
+from tautolog.worker.decoders.hints import UNIONS, Warn, type_of_values
+from tautolog.worker.decoders.schema_registry import SchemaRegistry, UnknownSchemaId
+from tautolog.worker.decoders.unknown_schemas import UnknownSchemas
 from tautolog.worker.errors import Reject, Retry, UsageError
 from tautolog.worker.handling.calls import AttemptFailed
 from tautolog.worker.handling.hangs import HANG_SECONDS
@@ -28,9 +31,7 @@ from tautolog.worker.handling.times import Times
 from tautolog.worker.message import Message, names_with_key
 from tautolog.worker.steps import NotNow, Proceed, Step, Unfit
 from tautolog.worker.subscription.subscription import Subscription
-from tautolog.worker.values.hints import UNIONS, Warn, name_of, type_of_values
-from tautolog.worker.values.schema_registry import SchemaRegistry, UnknownSchemaId
-from tautolog.worker.values.unknown_schemas import UnknownSchemas
+from tautolog.worker.values.names import name_of
 
 if TYPE_CHECKING:
     from tautolog.worker.values.validation import Validator

@@ -11,14 +11,14 @@ from typing import Any, Protocol
 
 import attrs
 
+from tautolog.worker.decoders.hints import signature
+from tautolog.worker.decoders.schema_registry import SchemaRegistry
 from tautolog.worker.errors import Reject, Retry, UsageError
 from tautolog.worker.message import Message
 from tautolog.worker.steps import Step
 from tautolog.worker.subscription.limits import ConcurrencyLimit, RateLimit
 from tautolog.worker.subscription.retries import RetryPolicy
 from tautolog.worker.subscription.schedule import Schedule
-from tautolog.worker.values.hints import signature
-from tautolog.worker.values.schema_registry import SchemaRegistry
 
 Handler = Callable[[Any], Awaitable[None] | None]
 
@@ -43,7 +43,7 @@ class Subscription:
     `is_async` is True if the handler is an async function. A plain function runs in a thread, so that it may block.
     `outer` and `inner` are the steps around each attempt, which `running/chain.py` adds, like the `breaker` for
     `wait_on`. It also adds `concurrency_limit` and `rate_limit`, which have the state of one run. `local_types` is for
-    `values/hints.py`. `has_due_topic` is set when the worker starts. It can outlast `delayed=True` (`delay/delays.py`).
+    `decoders/hints.py`. `has_due_topic` is set when the worker starts. It can outlast `delayed=True` (`delay/delays.py`).
     `targets` are the topics of its routes, which the worker creates. `schedule` is set by `Worker.every`.
     """
 

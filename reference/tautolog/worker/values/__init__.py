@@ -1,1 +1,1 @@
-"""Turns the bytes of a record into a typed value. `encoding/` goes the other way."""
+"""Converts JSON, or a decoded value, to a type of pydantic. `encoding/` goes the other way."""

@@ -16,7 +16,7 @@ from pydantic_core import core_schema
 from tautolog.client.schemas.values import DecodedContent, named_record
 from tautolog.worker.errors import Reject
 from tautolog.worker.values.core_schemas import ATTRS_CLASS, Schema, validator_of
-from tautolog.worker.values.hints import name_of
+from tautolog.worker.values.names import name_of
 from tautolog.worker.values.registry_values import for_registry_values
 from tautolog.worker.values.ties import Mirror, on_equal_terms
 from tautolog.worker.values.written import WrittenForm, with_all_fields

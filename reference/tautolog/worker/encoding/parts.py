@@ -1,4 +1,4 @@
-"""Refuses the parts of a value that no model writes, if they would be read as other values.
+"""Looks at the parts of a value before it is written. `model_rules.py` knows the models, and this module the rest.
 
 pydantic writes a dictionary, a standard dataclass and an attrs class by the classes of their contents. It does not
 notice that two keys have the same text, and it ignores the serializers in annotations, although a reader runs their
@@ -12,14 +12,22 @@ import dataclasses
 import sys
 import types
 from collections import deque
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterable, Iterator
 from contextlib import suppress
 from functools import lru_cache
-from typing import Any, Final, NamedTuple, get_args, get_type_hints
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, get_args, get_type_hints
 
 import attrs
 
-_SCALARS: Final = frozenset({str, int, float, bool, bytes, type(None)})
+from tautolog.worker.encoding.exclusions import ALL_KEYS, SCALARS, Exclusions
+
+if TYPE_CHECKING:
+    from tautolog.worker.encoding.model_rules import ModelRules
+    from tautolog.worker.encoding.read_back import ReadBack
+
+Converted = list[tuple[object, "ReadBack"]]
+"""The models in a value that must be read back."""
+
 _COLLECTIONS: Final = (list, tuple, set, frozenset, deque)
 
 
@@ -45,28 +53,47 @@ class _SerializedField(NamedTuple):
             return False
 
 
-def refuse_changed_parts(value: Any) -> None:
-    """Raise `TypeError` for such a part. The value must have no cycle."""
-    parts: Collection[Any]
+class _Class(NamedTuple):
+    """`names` has the fields that are written by inference, each under its key in JSON. A model has only `rules`."""
+
+    names: dict[str, str]
+    serialized_fields: list[_SerializedField]
+    rules: ModelRules | None
+
+
+def inspect_parts(value: Any, converted: Converted) -> Exclusions:
+    """Return the fields to leave out, and add the models with conversions to `converted`.
+
+    Raises `TypeError` for a part that would be read as another value, and `RecursionError` for a cycle.
+    """
+    parts: Iterable[tuple[Any, Any]]
     if isinstance(value, dict):
         if len({*map(type, value)}) > 1:
             _refuse_equal_keys(value)
-        parts = value.values()
+        parts = value.items()
     elif isinstance(value, _COLLECTIONS):
-        parts = value
+        parts = enumerate(value)
     else:
         kind: type = type(value)
-        names, serialized_fields = _fields_of(kind)
+        names, serialized_fields, rules = _class_of(kind)
+        if rules is not None:
+            if rules.read_back is not None:
+                converted.append((value, rules.read_back))
+            return rules.invalid_defaults.exclusions(value) if rules.invalid_defaults else {}
+        if not names:
+            return {}
         for field in serialized_fields:
             if field.needs_serializer(getattr(value, field.name)):
                 raise TypeError(
                     f"{kind.__name__}.{field.name} would be read as another value, because the serializer of its "
                     f"annotation is not applied: make {kind.__name__} a pydantic model or a pydantic dataclass"
                 )
-        parts = [getattr(value, name) for name in names]
-    for part in parts:
-        if type(part) not in _SCALARS:
-            refuse_changed_parts(part)
+        parts = [(key, getattr(value, name)) for key, name in names.items()]
+    exclusions = {}
+    for key, part in parts:
+        if type(part) not in SCALARS and (inner := inspect_parts(part, converted)) and key != ALL_KEYS:
+            exclusions[key] = inner
+    return exclusions
 
 
 def _refuse_equal_keys(keys: Collection[Any]) -> None:
@@ -77,18 +104,24 @@ def _refuse_equal_keys(keys: Collection[Any]) -> None:
 
 
 @lru_cache(maxsize=1024)
-def _fields_of(kind: type) -> tuple[list[str], list[_SerializedField]]:
-    """The names of the fields that are written by inference, and those of them that have a serializer."""
+def _class_of(kind: type) -> _Class:
+    if hasattr(kind, "__pydantic_serializer__") and hasattr(kind, "__pydantic_core_schema__"):
+        from tautolog.worker.encoding.model_rules import rules_of  # noqa: PLC0415  # bytes need no pydantic
+
+        return _Class({}, [], rules_of(kind))
     hints: dict[str, Any] = {}
+    names: dict[str, str] = {}
     if attrs.has(kind):
         hints = {field.name: field.type for field in attrs.fields(kind) if field.init}
-    elif dataclasses.is_dataclass(kind) and not hasattr(kind, "__pydantic_serializer__"):
+        names = {field.alias: field.name for field in attrs.fields(kind) if field.init}
+    elif dataclasses.is_dataclass(kind):
         hints = {field.name: field.type for field in dataclasses.fields(kind)}
+        names = {name: name for name in hints}
     serialized_fields: list[_SerializedField] = []
     for name, hint in hints.items():
         with suppress(Exception):  # an annotation is any expression, and a sender need not import its names
             serialized_fields += _serialized_field(kind, name, hint)
-    return list(hints), serialized_fields
+    return _Class(names, serialized_fields, None)
 
 
 def _serialized_field(owner: type, name: str, annotation: Any) -> Iterator[_SerializedField]:

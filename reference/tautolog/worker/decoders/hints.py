@@ -15,6 +15,7 @@ import attrs
 
 from tautolog.worker.errors import UsageError
 from tautolog.worker.message import Message
+from tautolog.worker.values.names import name_of
 
 Warn = Callable[[str], object]
 UNIONS = (Union, types.UnionType)
@@ -60,16 +61,6 @@ def type_of_values(handler: Any, local: Mapping[str, Any], topic: str, *, batch:
         if not decorated and _is_model(hint):
             raise UsageError(f"{what}: a handler gets a message, so write Message[{name_of(hint)}] and use its .data")
     return Any
-
-
-def name_of(kind: Any) -> str:
-    """A type as a programmer writes it.
-
-    >>> from decimal import Decimal
-    >>> name_of(Decimal), name_of(list[Decimal] | None)
-    ('Decimal', 'list[Decimal] | None')
-    """
-    return kind.__name__ if isinstance(kind, type) else re.sub(r"(?:[A-Za-z_<][\w>]*\.)+", "", str(kind))
 
 
 def _written(handler: Any) -> tuple[Any, bool]:
