@@ -18,7 +18,7 @@ class Journal:
     | the entry is added | it belongs to |
     |---|---|
     | with `transaction=` | that transaction or savepoint, always |
-    | after a commit, and before the handler's next statement or block | no transaction, because it reports what is committed |
+    | after a commit, and before the handler's next statement or block | no transaction, because it may report what is committed; see `ambiguous` |
     | after a failed statement, and before the next one | not the transaction that has failed, because it reports the failure |
     | at any other time | the open transaction or savepoint |
 
@@ -36,8 +36,9 @@ class Journal:
         handling: By index, the exception in whose `except` block an entry was added.
         explicit: The indexes of the entries that have named their transaction.
         after_commit, after_failure: The indexes of the entries that no rollback undoes. The second also has those from before a block.
-        ambiguous: The part of `after_commit` that a rollback has spared. "Insert, commit, send" and "send, insert, commit" make the same
-            calls in the middle of a loop, and only the first wants these records, so the log names them.
+        ambiguous: The part of `after_commit` whose next transaction was rolled back. "Insert, commit, send" and "send,
+            insert, commit" make the same calls in the middle of a loop, so `handling/ambiguous_records.py` decides.
+        after_last_commit: The part of `after_commit` that no statement or block of the handler has followed.
         entered: The messages for which the handler has entered Django's `atomic(message)`.
         has_cleanup: A write after that block may release what the handler has claimed before it (`handling/undone_cleanups.py`).
         finalizers: Blocking functions to call when the transaction has ended, with or without a commit.
@@ -53,6 +54,7 @@ class Journal:
         self.after_failure: set[int] = set()
         self.after_commit: set[int] = set()
         self.ambiguous: set[int] = set()
+        self.after_last_commit: set[int] = set()
         self.entered: set[object] = set()
         self.has_cleanup = False
         self.finalizers: list[Callable[[], None]] = []
@@ -85,11 +87,11 @@ class Journal:
     def undo(self, start: int, stop: int | None = None, spared: Container[int] = ()) -> None:
         """Drop the entries from `start` up to `stop`."""
         for index in range(start, len(self.entries) if stop is None else stop):
-            if self.entries[index] is None or index in spared:
+            if self.entries[index] is None or index in spared or index in self.after_failure:
                 continue
             if index in self.after_commit:
                 self.ambiguous.add(index)
-            elif index not in self.after_failure:
+            else:
                 self.undone.append(self.entries[index])
                 self.entries[index] = None
 

@@ -15,7 +15,7 @@ if sqlalchemy.__version__.startswith(("0.", "1.")):
     raise UsageError(f"tautolog.worker.sqlalchemy needs SQLAlchemy 2, and this is {sqlalchemy.__version__}")
 
 from sqlalchemy import Dialect, Engine, NullPool, event
-from sqlalchemy.orm import Session, SessionTransaction
+from sqlalchemy.orm import Session, SessionTransaction, SessionTransactionOrigin
 
 from tautolog.worker.attempt import RUNNING
 from tautolog.worker.store.postgresql.connection import AsyncConnection, Attempt, Connection, End
@@ -102,15 +102,26 @@ class _Section:
 
     `is_own` says that its end also ends the transaction in the database. A session that has joined that of a connection does not.
     `has_changes` says that its close would discard changes, which may be older than its first statement.
+    `since_commit` has the entries between the session's last commit and this transaction, unless a block has begun it.
     """
 
     attempt: Attempt
     start: int
     is_own: bool
     has_changes: bool = False
+    since_commit: range = range(0)
+
+    def undo(self, end: End) -> None:
+        """The transaction has ended without a commit."""
+        self.attempt.undo_since(self.start, end)
+        if end.explicit or end.error:
+            journal = self.attempt.journal
+            journal.ambiguous |= journal.after_commit.intersection(self.since_commit)
 
 
 _SECTIONS: WeakKeyDictionary[SessionTransaction, _Section] = WeakKeyDictionary()
+_LAST_COMMITS: WeakKeyDictionary[Session, int] = WeakKeyDictionary()
+"""The number of entries at the commit of a session that has begun no transaction since."""
 
 
 @event.listens_for(Session, "after_transaction_create")
@@ -120,7 +131,10 @@ def _begun(session: Session, transaction: SessionTransaction) -> None:
     binds = [bind for bind in (session.bind, *getattr(session, "binds", {}).values()) if bind is not None]
     if any(bind.dialect in _DIALECTS for bind in binds):
         is_own = transaction.parent is None and all(isinstance(bind, Engine) for bind in binds)
-        _SECTIONS[transaction] = _Section(attempt, len(attempt.journal.entries), is_own)
+        section = _SECTIONS[transaction] = _Section(attempt, len(attempt.journal.entries), is_own)
+        committed = _LAST_COMMITS.pop(session, section.start)
+        if transaction.origin is SessionTransactionOrigin.AUTOBEGIN:
+            section.since_commit = range(committed, section.start)
         session.expunge_all = partial(_expunge_all, ref(session))  # type: ignore[method-assign]  # see there
 
 
@@ -154,19 +168,20 @@ def _committed(session: Session) -> None:
         section.attempt.kept.update(range(section.start, len(section.attempt.journal.entries)))
         if section.attempt.borrower is None:  # a session without a statement has no connection to commit
             section.attempt.note_commit()
+        _LAST_COMMITS[session] = len(section.attempt.journal.entries)
 
 
 @event.listens_for(Session, "after_rollback")
 def _rolled_back(session: Session) -> None:
     """A failed flush comes here at once, so the `rollback()` in the application's `except` block finds nothing to undo."""
     if section := _take_innermost(session):
-        section.attempt.undo_since(section.start, End(explicit=True))
+        section.undo(End(explicit=True))
 
 
 @event.listens_for(Session, "after_transaction_end")
 def _closed(_session: Session, transaction: SessionTransaction) -> None:
     if (section := _SECTIONS.pop(transaction, None)) and section.is_own:
         attempt, end = section.attempt, reason()
-        attempt.undo_since(section.start, end)
+        section.undo(end)
         if section.has_changes and not end.error:
             attempt.undo_discarded(section.start)

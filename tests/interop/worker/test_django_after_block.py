@@ -18,6 +18,7 @@ import pytest
 from support.django_process import django_process
 from support.servers.pgbouncer import pgbouncer
 from support.sizes import sweep
+from support.workers import Environment, running, until
 from tautolog.worker import Retry, TestClient, Worker
 from tautolog.worker.handling import hangs
 from tautolog.worker.worker import health_of
@@ -716,3 +717,35 @@ def health_while_on_commit_hangs(url, bootstrap):
 def test_function_of_on_commit_that_hangs_fails_the_health_probe(project, broker):
     schema, call = project
     assert "hanging: hooks-0 offset 0" in call(health_while_on_commit_hangs, schema.url, broker.bootstrap)
+
+
+def send_on_commit_to_a_missing_topic(url, bootstrap):
+    worker, returned = Worker("receipts", guarantee="inbox", store=url, bootstrap=bootstrap), threading.Event()
+
+    @worker.on("paid")
+    def handler(message):
+        task = context_of(message)
+        send = partial(worker.send, "no-receipts-yet", "receipt")
+        with task.block():
+            send()
+            task.transaction.on_commit(send)
+            task.transaction.on_commit(lambda: (send(), 1 / 0))
+            task.transaction.on_commit(returned.set)
+
+    async def scenario():
+        await worker.send("paid", 1)
+        async with running(worker):
+            await until(returned.is_set)
+
+    asyncio.run(scenario())
+
+
+def test_record_of_on_commit_that_kafka_refuses_waits_in_the_outbox(project, serve):
+    schema, call = project
+    broker = serve(settings={"auto.create.topics.enable": "false", "group.initial.rebalance.delay.ms": "0"})
+    env = Environment(broker.bootstrap)
+    env.topic = "paid"
+    asyncio.run(env.create())
+    call(send_on_commit_to_a_missing_topic, schema.url, broker.bootstrap)
+    headers = schema.ask("DELETE FROM tautolog_outbox WHERE topic = 'no-receipts-yet' RETURNING headers")
+    assert len(set(headers)) == 3  # each has an id of its own

@@ -512,17 +512,46 @@ def test_each_committed_row_of_a_loop_has_its_record(taken, own_engine, after_co
     assert (client.errors, values(client), names(taken)) == ([], ["a", "b", "c"], ["a", "b", "c", "taken"])
 
 
+@pytest.mark.parametrize("opened", [Session, Engine.connect])
+def test_record_between_a_commit_and_a_failed_row_is_refused(taken, opened):
+    worker, engine = Worker("shop", guarantee="inbox"), helper.create_engine()
+
+    @worker.on("orders")
+    def handler(_):
+        with opened(engine) as database:
+            for name in NAMES:
+                try:
+                    worker.send("out", name)
+                    database.execute(Entry.__table__.insert().values(name=name))
+                    database.commit()
+                except exc.IntegrityError:
+                    database.rollback()
+
+    with TestClient(worker, store=taken.url) as client:
+        client.send("orders", 1)
+    (letter,) = client.dead_letters
+    assert "may belong to either" in letter.reason
+    assert (values(client), names(taken)) == ([], ["taken"])
+
+
 @pytest.mark.parametrize("opened", [Session, Engine.connect, AsyncSession])
 def test_statement_or_block_after_a_commit_begins_a_transaction_with_records(schema, opened):
     worker = Worker("shop", guarantee="inbox")
 
     def steps(database):
-        for begin in (lambda: None, database.begin, database.begin_nested, lambda: database.execute(READ)):
+        for begin in (database.begin, database.begin_nested, lambda: database.execute(READ)):
             database.execute(READ)
             database.commit()
-            worker.send("out", "undone" if begin() else "committed")
+            begin()
+            worker.send("out", "undone")
             database.execute(READ)
             database.rollback()
+        database.execute(READ)
+        database.commit()
+        worker.send("out", "committed")
+        with contextlib.suppress(KeyError), database.begin():
+            database.execute(READ)
+            raise KeyError
 
     def plain(_):
         with opened(helper.create_engine()) as database:

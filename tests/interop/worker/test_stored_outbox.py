@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import itertools
 import sqlite3
 import urllib.request
 from concurrent.futures import ThreadPoolExecutor
 from datetime import datetime
+from functools import partial
 from unittest import mock
 
 import asyncpg
@@ -201,9 +203,7 @@ def test_record_that_is_sent_after_its_commit_outlives_the_next_rollback(schema,
                 connection.rollback()
 
     assert sent_by(handler, schema.url) == (["1", "2", "3"], [])
-    # The loop "send, insert, commit" makes the same calls if a commit precedes it, and there this record is wrong.
-    (warning,) = lines_of(caplog)
-    assert "rolled back, but 1 of its records, for out, are still sent" in warning
+    assert lines_of(caplog) == []
 
 
 @pytest.mark.parametrize("awaited", [False, True])
@@ -293,7 +293,7 @@ def test_failed_savepoint_in_a_pipeline_undoes_only_its_own_records(schema, nest
 
 @pytest.mark.parametrize(
     ("way", "sent", "warning"),
-    [("plain", "1203", "right after a commit"), ("in a block", "123", "undone 1"), ("explicit", "123", "undone 1")],
+    [("plain", "", "may belong to either"), ("in a block", "123", "undone 1"), ("explicit", "123", "undone 1")],
 )
 def test_record_that_is_sent_before_its_statement_needs_a_block_or_the_explicit_form(
     schema, way, sent, warning, caplog
@@ -316,6 +316,60 @@ def test_record_that_is_sent_before_its_statement_needs_a_block_or_the_explicit_
         client.send("orders", 1)
     assert values(client.sent) == list(sent)
     assert warning in caplog.text
+
+
+@pytest.mark.parametrize("order", ["send insert commit", "insert send commit", "insert commit send"])
+def test_loop_with_commits_has_a_record_for_each_row_or_is_refused(schema, order):
+    schema.ask("CREATE TABLE lines (name text CHECK (name NOT LIKE '%bad%'))")
+    worker = Worker("shop", guarantee="inbox")
+
+    @worker.on("orders")
+    def handler(message):
+        connection = message.transaction
+        has_header, lines = message.data
+        if has_header:
+            connection.execute("SELECT 1")
+            connection.commit()
+        for line in lines:
+            steps = {
+                "send": partial(worker.send, "out", line),
+                "insert": partial(connection.execute, "INSERT INTO lines VALUES (%s)", [line]),
+                "commit": connection.commit,
+            }
+            try:
+                for step in order.split():
+                    steps[step]()
+            except psycopg.IntegrityError:
+                connection.rollback()
+
+    with TestClient(worker, store=schema.url) as client:
+        for has_header, *states in itertools.product([False, True], *[["good", "bad"]] * 3):
+            client.sent.clear()
+            client.dead_letters.clear()
+            client.send("orders", [has_header, [f"{number} {state}" for number, state in enumerate(states)]])
+            rows = sorted(name for (name,) in schema.ask("DELETE FROM lines RETURNING name"))
+            assert values(client.sent) == rows
+            if client.dead_letters:
+                assert "may belong to either" in client.dead_letters[0].reason
+                assert (rows, "bad" in states) == ([], True)
+                assert order == "send insert commit" or (order == "insert commit send" and states[-1] == "bad")
+            else:
+                assert len(rows) == states.count("good")
+
+
+def test_rollback_right_after_a_commit_leaves_its_record(schema):
+    worker = Worker("shop", guarantee="inbox")
+
+    @worker.on("orders")
+    def handler(message):
+        worker.send("out", "begun")
+        message.transaction.commit()
+        worker.send("out", "committed")
+        message.transaction.rollback()
+
+    with TestClient(worker, store=schema.url) as client:
+        client.send("orders", 1)
+    assert values(client.sent) == ["begun", "committed"]
 
 
 @pytest.mark.quick("sqlite")

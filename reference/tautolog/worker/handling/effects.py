@@ -13,6 +13,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import itertools
 import logging
 import time
 from collections.abc import Awaitable, Callable, Mapping
@@ -25,6 +26,7 @@ from tautolog.worker.dead_letters import DeadLetters, reason
 from tautolog.worker.django_hooks.connections import call_and_tidy
 from tautolog.worker.errors import Reject, SendError
 from tautolog.worker.guarantees import Guarantee
+from tautolog.worker.handling.ambiguous_records import rejection_of
 from tautolog.worker.handling.calls import AttemptFailed, Overdue, call
 from tautolog.worker.handling.fencing_tokens import FencingTokens
 from tautolog.worker.handling.ids import BUSY_SECONDS, Claim, Identity, Ids
@@ -37,7 +39,8 @@ from tautolog.worker.partition.offsets import to_ranges
 from tautolog.worker.sending.delivering import Refused
 from tautolog.worker.sending.own_transactions import entry_of
 from tautolog.worker.sending.sending import (
-    IS_AFTER_COMMIT,
+    AFTER_COMMIT,
+    AfterCommit,
     Outgoing,
     add_ids,
     note_failed_write,
@@ -246,6 +249,8 @@ class EffectsInStore(Effects):
                     skipped = leave_out(partition, restored(claim.messages), lost, progress)
                 if journal.entries:
                     await transaction.settle_journal()
+                    if journal.ambiguous and (rejection := rejection_of(journal)):
+                        raise AttemptFailed(rejection)  # noqa: TRY301  # as a handler's exception
                     self._add_records(progress, journal, claim.messages)
                     partition.past.usage.sent |= bool(progress.sent)
                 await raise_if_reset(partition)
@@ -274,7 +279,7 @@ class EffectsInStore(Effects):
             if journal.finalizers:
                 await asyncio.shield(asyncio.get_running_loop().run_in_executor(self._threads, journal.finalize))
         if journal.entries or journal.undone:
-            await self._follow_commit(job, progress, journal)
+            await self._follow_commit(job, claim.messages, progress, journal)
         if skipped:
             raise PartlyCommitted(claim, progress, skipped)
 
@@ -282,18 +287,34 @@ class EffectsInStore(Effects):
         """Ask the store, because an exception may also come after the commit, as from an unreadable response."""
         return await self._store.is_finished(partition.log, progress.finished[partition.log][0].start)
 
-    async def _follow_commit(self, job: Job, progress: Progress, journal: Journal) -> None:
+    async def _follow_commit(self, job: Job, messages: list[Message], progress: Progress, journal: Journal) -> None:
         _warn_of_records(job, journal)
         if progress.sent and self._store.outbox:
             self._store.outbox.added()
-        for function in filter(callable, journal.entries):
-            await self._call_after_commit(job.runner, function)
+        if functions := list(filter(callable, journal.entries)):
+            after_commit = self._after_commit(job, messages) if self._store.outbox else None
+            for function in functions:
+                await self._call_after_commit(job.runner, partial(_call_and_log, function, after_commit))
+
+    def _after_commit(self, job: Job, messages: list[Message]) -> AfterCommit:
+        """The message is finished, so no retry would repeat a record that Kafka does not take. The outbox keeps it."""
+        loop = asyncio.get_running_loop()
+        numbers = itertools.count()
+
+        async def save(record: Record) -> None:
+            assert self._store.outbox is not None
+            add_ids([record], f"{self._group}\0on_commit {next(numbers)}", restored(messages))
+            job.partition.past.usage.sent = True
+            await self._store.save(Progress(sent=[entry_of(record)]), {})
+            self._store.outbox.added()
+
+        return AfterCommit(self._outgoing, lambda record: asyncio.run_coroutine_threadsafe(save(record), loop).result())
 
     async def _call_after_commit(self, runner: HandlerTask, function: Callable[[], object]) -> None:
         """The function occupies the runner as a handler does, so `hangs.py` must see it as an attempt."""
         runner.attempt, runner.seconds, runner.hangs = Outbox(), None, False
         try:
-            await asyncio.get_running_loop().run_in_executor(self._threads, Context().run, _after_commit, function)
+            await asyncio.get_running_loop().run_in_executor(self._threads, Context().run, function)
         finally:
             runner.attempt = None
 
@@ -345,16 +366,9 @@ async def _end_if_dismissed(runner: HandlerTask) -> None:
 
 
 def _warn_of_records(job: Job, journal: Journal) -> None:
-    """Say where the records of a committed attempt may not match its rows."""
+    """Name the records of a committed attempt that are not sent."""
     if topics := [entry.topic for entry in journal.undone if isinstance(entry, Record)]:
         text = "%s: a rollback, or a close without a commit, has undone %d of its records, for %s; %s"
-        log.warning(text, job, len(topics), ", ".join(dict.fromkeys(topics)), EXPLICIT_FORM)
-    ambiguous = [journal.entries[index] for index in sorted(journal.ambiguous)]
-    if topics := [entry.topic for entry in ambiguous if isinstance(entry, Record)]:
-        text = (
-            "%s: the handler has rolled back, but %d of its records, for %s, are still sent, "
-            "because worker.send came right after a commit; that is wrong only if they announce what was rolled back; %s"
-        )
         log.warning(text, job, len(topics), ", ".join(dict.fromkeys(topics)), EXPLICIT_FORM)
 
 
@@ -376,8 +390,8 @@ def restored(messages: list[Message]) -> list[Message]:
     return messages
 
 
-def _after_commit(function: Callable[[], object]) -> None:
-    IS_AFTER_COMMIT.set(True)  # each call has a context of its own
+def _call_and_log(function: Callable[[], object], after_commit: AfterCommit | None) -> None:
+    AFTER_COMMIT.set(after_commit)  # each call has a context of its own
     try:
         call_and_tidy(lambda _: function(), None)
     except BaseException:  # the code of the user, like a handler

@@ -20,12 +20,12 @@ from contextvars import Context, ContextVar
 from datetime import datetime, timedelta
 from functools import partial
 from hashlib import blake2b
-from typing import Any, ClassVar
+from typing import Any, ClassVar, NamedTuple
 from weakref import WeakValueDictionary
 
 from tautolog.worker.dead_letters import ID_HEADER, ID_TOPIC_HEADER, REDRIVEN_HEADER, fingerprint, reason
 from tautolog.worker.errors import SendError
-from tautolog.worker.message import CURRENT_ATTEMPT, DELIVER_AT, FailedWrites, Message, Record, checked_record
+from tautolog.worker.message import CURRENT_ATTEMPT, DELIVER_AT, FailedWrites, Message, Outbox, Record, checked_record
 from tautolog.worker.sending import background
 from tautolog.worker.sending.delivering import Sender
 from tautolog.worker.store.outbox import Entry, Row
@@ -33,12 +33,11 @@ from tautolog.worker.telemetry import tracing
 
 log = logging.getLogger("tautolog.worker")
 
-IS_AFTER_COMMIT: ContextVar[bool] = ContextVar("tautolog.worker.after_commit", default=False)
-"""True in a function of Django's `on_commit`. The message is then finished, so no attempt would repeat the records that
-the function sends."""
-AFTER_COMMIT = (
+AFTER_COMMIT: ContextVar[AfterCommit | None] = ContextVar("tautolog.worker.after_commit", default=None)
+"""Set in a function of Django's `on_commit`."""
+CRASH_LOSES_CALLBACK = (
     "a function of transaction.on_commit runs after its message is finished, so a crash can lose its record for "
-    "%s; call worker.send in the handler itself, where the record is sent only if the transaction commits"
+    "%s; call worker.send in the handler itself, where the record is sent if and only if the transaction commits"
 )
 
 LONGEST_DELAY = 1000 * 365 * 86400.0
@@ -54,6 +53,13 @@ NOT_OF_ATTEMPT = (
 
 Answer = asyncio.Future[BaseException | None]
 GivenHeaders = Mapping[str, bytes | str | None] | Iterable[tuple[str, bytes | str | None]]
+
+
+class AfterCommit(NamedTuple):
+    """Where the records of a worker go after the commit of a message. `save` returns when the outbox has the record."""
+
+    outgoing: Outgoing
+    save: Callable[[Record], None]
 
 
 def record_of(
@@ -356,8 +362,12 @@ class Outgoing:
             return Sent()
         if self.only_in_runs:
             raise SendError(NOT_OF_ATTEMPT)
-        if IS_AFTER_COMMIT.get():
-            log.warning(AFTER_COMMIT, record.topic)
+        if (after_commit := AFTER_COMMIT.get()) is not None:
+            log.warning(CRASH_LOSES_CALLBACK, record.topic)
+            if after_commit.outgoing is self:  # another worker may have another cluster
+                Outbox().trace(record)
+                after_commit.save(record)
+                return Sent()
         if not background.caller_is_in_loop():
             background.wait_for(self._write(record))
             return Sent()

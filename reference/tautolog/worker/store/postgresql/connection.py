@@ -248,6 +248,7 @@ class Attempt(Revocable):
         """The handler runs a statement, or begins a block."""
         if not self._unseen:
             self.since_commit = None
+            self.journal.after_last_commit.clear()
 
     def note_outermost_block(self) -> None:
         """A `with` block begins a transaction. Its rollback must spare the entries from before it, which no statement precedes."""
@@ -282,6 +283,7 @@ class Attempt(Revocable):
             self.kept.add(index)
         elif (sessions := self.since_commit) is not None and not any(has_begun() for has_begun in sessions):
             journal.after_commit.add(index)
+            journal.after_last_commit.add(index)
         elif not self._changed and follows(handled, self.error):  # `except: rollback(); send()`
             journal.after_failure.add(index)
 
@@ -402,8 +404,8 @@ class Attempt(Revocable):
             return self._joined([*statements, "SAVEPOINT tautolog", *self._noting_writes])
         if self.failed_at is not None:
             journal.undo(self._settled, self.failed_at)
-        elif end.explicit or end.error:
-            journal.undo(self._settled, spared=self._reports(end))
+        elif end.explicit or end.error:  # right after a commit, it has no row to undo
+            journal.undo(self._settled, spared=self._reports(end) | journal.after_last_commit)
         for index in range(self._settled, len(journal.entries)):
             if index in journal.explicit:  # any end without a commit undoes these
                 journal.undo(index, index + 1)

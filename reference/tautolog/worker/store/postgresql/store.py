@@ -283,7 +283,10 @@ class PostgresqlStore(Store):
             await self._forget_ids(name, offset, held or {})
         self._expect_nothing(progress.replaced)
         checks = [(expected, expected.witnessed) for expected in self._expected(progress, held or {}).values()]
-        adding = self._adding_ids(progress.ids), self._adding_places(progress.ids), self._setting(progress.facts)
+        adding = [self._adding_ids(progress.ids), self._adding_places(progress.ids), self._setting(progress.facts)]
+        if progress.sent:
+            assert self.outbox is not None  # the caller has found it
+            adding.append(self.outbox.adding(progress.sent))
         await self._rows(";".join(filter(None, [self._saving(progress, held or {}), *adding])))
         for expected, witnessed in checks:
             expected.confirm(witnessed)
