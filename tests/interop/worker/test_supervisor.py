@@ -16,7 +16,7 @@ from pathlib import Path
 import pytest
 
 from support.served import TIMEOUT_S, is_alive, wait_for
-from support.workers import QUICK, Environment
+from support.workers import QUICK, Environment, until
 from tautolog.worker import Worker
 from tautolog.worker.supervising import supervisor
 from tautolog.worker.supervising.autoscaler import Autoscaler
@@ -127,6 +127,43 @@ def test_removed_process_finishes_its_job_and_ends(broker, tmp_path, monkeypatch
 
     asyncio.run(scale_down())
     assert (tmp_path / "finished").exists()
+
+
+OWES = """
+from tautolog.worker import Worker
+worker = Worker("GROUP", guarantee="inbox", stop_seconds=0)
+@worker.on("GROUP")
+async def book(payment):
+    payment.transaction.incr("balance").lpush("tautolog:{GROUP}:place", "so the save of a record fails")
+    await worker.send("GROUP.dead", "receipt")
+"""
+
+
+def test_process_that_owes_redis_a_save_is_not_killed(broker, empty_redis, tmp_path, monkeypatch):
+    env = Environment(broker.bootstrap, partitions=1)
+    (tmp_path / "app.py").write_text(OWES.replace("GROUP", env.topic))
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr(supervisor, "LEAVE_SECONDS", 4)
+    worker = Worker(env.topic, scale="1..2", stop_seconds=0, store=empty_redis.url)
+    worker.on(env.topic)(print)
+    place = f"tautolog:{{{env.topic}}}:place"
+
+    async def stop_while_it_owes():
+        await env.create()
+        await env.send((b"key", b"value"))
+        processes = supervisor.Supervisor(worker, [*COMMAND, "app:worker", "--bootstrap", broker.bootstrap], print)
+        running = asyncio.create_task(processes.run())
+        try:
+            await until(lambda: processes.vitals()[0].owes_save)
+            processes.stop()
+            await asyncio.wait([running], timeout=supervisor.LEAVE_SECONDS + 1)
+        finally:
+            processes.stop()
+            empty_redis.ask("DEL", place)
+            await running
+
+    asyncio.run(stop_while_it_owes())
+    assert empty_redis.ask("EXISTS", place) == 1
 
 
 LIFESPAN = """

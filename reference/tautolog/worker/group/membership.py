@@ -284,6 +284,8 @@ class Membership:
         while not self._leaving.cut_off and not self.left.is_set():
             await asyncio.sleep(PAUSE_SECONDS)
             is_wanted = self._work.runners.running and (self._reassigned or await self._has_colleagues())
+            if self._store.owed_saves():  # the cause may also refuse the handover leases
+                continue
             # A rebalance may bring any member, so the last agreement says nothing during one.
             if is_wanted and self._clients.handovers.agreed and not self._assignment.is_rebalancing:
                 await self._leave_group()

@@ -16,7 +16,8 @@ second, and takes the handover leases if it gets no answer.
 
 The handlers of a partition that is being closed are cancelled after `stop_seconds`, except plain ones: a thread would run on anyway,
 so its result counts. Autoscaling moves partitions and removes workers when nobody has asked for it, so it must end no job. There, a
-handler gets the time after which it would count as hanging. Some limit is needed, because the next owner waits.
+handler gets the time after which it would count as hanging. Some limit is needed, because the next owner waits. No limit
+applies while the store refuses the progress of effects that it has executed (`Store.owed_saves`).
 
 All this needs members that see the handover leases (`handovers.py`). With others, a worker closes all partitions before a rebalance.
 """
@@ -27,7 +28,7 @@ import asyncio
 import contextlib
 import logging
 import math
-from collections.abc import Collection
+from collections.abc import Callable, Collection
 from concurrent.futures import Future
 from typing import Any
 
@@ -41,12 +42,18 @@ from tautolog.worker.options import Options
 from tautolog.worker.partition.assigned import Assigned, Job
 from tautolog.worker.partition.leases import Leases, handover_of
 from tautolog.worker.sending.transactions import Transactions
+from tautolog.worker.store import Partition
 
 log = logging.getLogger("tautolog.worker")
 
 PAUSE_SECONDS = 1.0
 """A rebalance waits this long for running handlers. Most end within it, and their partitions then move at once."""
 DRAIN_SECONDS = 0.1
+REMINDER_SECONDS = 10.0
+OWES_SAVE = (
+    "this worker does not end before the store has saved the progress of %s, or the next owner would repeat the "
+    "handler's commands: remove the cause of the refusal; SIGKILL ends the worker without the save"
+)
 
 
 class Occupied:
@@ -93,6 +100,7 @@ class Owned:
         leases: Leases,
         transactions: Transactions | None,
         occupied: Occupied,
+        owed_saves: Callable[[], Collection[Partition]],
     ) -> None:
         self.open: dict[TopicPartition, Assigned] = {}
         self.closing: dict[Assigned, Deadlines] = {}
@@ -102,6 +110,7 @@ class Owned:
         self._leases = leases
         self._transactions = transactions
         self._occupied = occupied
+        self._owed_saves = owed_saves
         self._saving = asyncio.Lock()
 
     @property
@@ -170,7 +179,7 @@ class Owned:
         for partition, deadlines in list(self.closing.items()):
             if not partition.jobs.running:
                 deadlines.commit = min(deadlines.commit, now + COMMIT_SECONDS)
-            elif deadlines.handlers is not None and now >= deadlines.handlers:
+            elif deadlines.handlers is not None and now >= deadlines.handlers and not self._owes_save(partition):
                 seconds, deadlines.handlers = round(deadlines.handlers - deadlines.closed, 1), None
                 self._log(self._runners.cancel([partition], spare_threads=True), seconds)
                 if not partition.jobs.abandoned:
@@ -199,14 +208,20 @@ class Owned:
             await self._transactions.close([one.topic_partition for one in partitions])
 
     async def cancel_all(self) -> None:
-        """At the end of the worker: wait `stop_seconds` for the handlers. Then cancel the rest."""
+        """At the end of the worker: wait `stop_seconds` for the handlers, cancel the rest, and wait for owed saves."""
         self.close(list(self.open.values()))
         while self._occupied.retiring and self._has_jobs_in_time():  # noqa: ASYNC110  # a signal ends the wait, too
             await asyncio.sleep(DRAIN_SECONDS)
         for deadlines in self.closing.values():
             deadlines.handlers = None
         seconds = self._options.stop_seconds
-        self._log(await self._runners.drain(list(self.closing), seconds), seconds)
+        self._log(await self._runners.drain(list(self.closing), seconds, self._owes_save), seconds)
+        while owing := list(filter(self._owes_save, self.closing)):
+            log.error(OWES_SAVE, ", ".join(map(str, owing)))
+            self._log(await self._runners.drain(owing, REMINDER_SECONDS, self._owes_save), seconds)
+
+    def _owes_save(self, partition: Assigned) -> bool:
+        return partition.log in self._owed_saves()
 
     def _has_jobs_in_time(self) -> bool:
         return any(partition.jobs.running and due.handlers is not None for partition, due in self.closing.items())

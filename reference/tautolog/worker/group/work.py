@@ -84,7 +84,7 @@ class Work:
         self.transactions = self._new_transactions(clients, unbatched) if options.guarantee.in_kafka else None
         self.runners = Runners(options.concurrency, self.store.available, options.subscriptions.values())
         saver = Saver(self.store, clients.member, self.transactions, history, self._lose)
-        self.owned = Owned(options, self.runners, saver, self.leases, self.transactions, occupied)
+        self.owned = Owned(options, self.runners, saver, self.leases, self.transactions, occupied, store.owed_saves)
         self._processor = Processor(
             store=self.store,
             ids=Ids(self.store, self.leases if options.guarantee.leases else None),

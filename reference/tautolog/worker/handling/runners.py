@@ -209,8 +209,13 @@ class Runners:
         """The jobs that have begun, with those that wait for Kafka."""
         return [runner.job for runner in self._runners.values() if runner.job is not None]
 
-    async def drain(self, partitions: Collection[Assigned], seconds: float) -> list[Job]:
-        """Start no more jobs of these partitions, and wait for the running ones. After `seconds`, cancel and return the rest."""
+    async def drain(
+        self, partitions: Collection[Assigned], seconds: float, is_spared: Callable[[Assigned], bool] = lambda _: False
+    ) -> list[Job]:
+        """Start no more jobs of these partitions, and wait for the running ones.
+
+        After `seconds`, cancel and return the rest, except those of spared partitions.
+        """
         for partition in partitions:
             partition.revoke()
         try:
@@ -218,7 +223,7 @@ class Runners:
                 for partition in partitions:
                     await partition.jobs.wait_until_idle()
         except TimeoutError:
-            return self.cancel(partitions)
+            return self.cancel([partition for partition in partitions if not is_spared(partition)])
         return []
 
     def cancel(self, partitions: Collection[Assigned], *, spare_threads: bool = False) -> list[Job]:

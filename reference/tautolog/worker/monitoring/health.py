@@ -11,6 +11,7 @@ from __future__ import annotations
 import json
 import os
 import socket
+from collections.abc import Callable, Collection
 from typing import NamedTuple
 
 from tautolog.worker.store import WorkerStatus
@@ -43,6 +44,7 @@ class Vitals(NamedTuple):
         cpu: The share of one core that its process uses. Only a process with a supervisor measures it.
         stopped: For each partition that waiting messages have stopped, the limit and the key.
         counts: Each of its counters by name, with its value for each topic.
+        owes_save: The store refuses the progress of effects that it has executed, so the worker must not be killed.
         running: The jobs that ran at its last report.
 
     """
@@ -56,6 +58,7 @@ class Vitals(NamedTuple):
     cpu: float = 0.0
     stopped: dict[str, tuple[str, str]] = {}  # noqa: RUF012  # nobody changes it
     counts: dict[str, dict[str, int]] = {}  # noqa: RUF012  # nobody changes it
+    owes_save: bool = False
     running: tuple[RunningJob, ...] = ()
 
     def line(self) -> bytes:
@@ -82,6 +85,7 @@ class Health:
         self.stopped: dict[str, tuple[str, str]] = {}
         self.counts: dict[str, dict[str, int]] = {}
         self.hangs: dict[object, str] = {}
+        self.owed_saves: Callable[[], Collection[object]] = tuple
 
     @property
     def hang(self) -> str | None:
@@ -99,6 +103,7 @@ class Health:
             blocked=self.blocked,
             stopped=self.stopped,
             counts=self.counts,
+            owes_save=bool(self.owed_saves()),
             running=self.running,
         )
 

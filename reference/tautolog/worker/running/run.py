@@ -74,6 +74,7 @@ async def run(
         await resources.enter_async_context(options.outgoing.closing())
         store = await open_worker_store(options)
         resources.push_async_callback(store.close)
+        health.owed_saves = store.owed_saves
         if options.metrics:
             await resources.enter_async_context(serving(options.metrics, {store: lambda: [health.vitals(name_of())]}))
         threads = resources.enter_context(AttemptThreads())

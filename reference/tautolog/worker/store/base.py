@@ -456,6 +456,13 @@ class Store(ABC):
         """Whether the store knows that it has lost writes of this partition since this worker has opened it."""
         return False
 
+    def owed_saves(self) -> Collection[Partition]:
+        """The partitions with a `transaction` whose effects are executed, but whose progress the store still refuses.
+
+        If such a call is cancelled, or its lease ends, the next owner repeats the effects.
+        """
+        return ()
+
     async def __aenter__(self) -> Self:
         await self.open()
         return self

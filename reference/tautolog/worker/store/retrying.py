@@ -10,6 +10,7 @@ from functools import cache, partial
 from itertools import chain
 from typing import Any, TypeVar
 
+from tautolog.worker.errors import StoreError
 from tautolog.worker.store.base import Known, LeaseLost, Partition, Progress, Store, StoreUnavailable
 from tautolog.worker.store.joining import Connections, JoinedCall
 from tautolog.worker.store.splitting import split
@@ -37,6 +38,7 @@ class RetryingStore:
         self.keeps_places = store.keeps_places
         self.outbox = store.outbox if store.outbox and store.outbox.writable else None
         self.has_lost = store.has_lost
+        self.owed_saves = store.owed_saves
         self._store = store
         connections = Connections(store.connections)
         self._joined_seen = JoinedCall(connections, self._exchange_all)
@@ -167,6 +169,10 @@ class RetryingStore:
             except StoreUnavailable as error:
                 await self.wait(error, delay)
                 delay = min(LONGEST_DELAY, delay * 2)
+            except StoreError as error:
+                if isinstance(error, LeaseLost) or not self.owed_saves():
+                    raise
+                await asyncio.sleep(LONGEST_DELAY)  # the error would end the worker, and the owed save with it
             else:
                 if not self.available.is_set():
                     log.warning("the store is responding again")

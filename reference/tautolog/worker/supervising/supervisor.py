@@ -48,6 +48,8 @@ AUTOSCALED, RETIRE = b"autoscaled\n", b"retire\n"
 LINE_BYTES = 2**24
 """The longest line of vitals, which name each partition."""
 NOT_RUNNING = Vitals("a worker process", not_ready="it is starting")
+_FOLLOWING: list[asyncio.Task[None]] = []
+"""The tasks of `follow_supervisor`, which last as long as the process. The event loop refers to them only weakly."""
 
 
 def limits(scale: int | str) -> tuple[int, int]:
@@ -72,6 +74,7 @@ class Slot:
     Attributes:
         vitals: The latest vitals of its process.
         silent_seconds: Their age. It is counted in reads, so that a pause of the supervisor itself makes no process look frozen.
+        has_owed_save: Some vitals have said so since this was last reset.
 
     """
 
@@ -79,6 +82,7 @@ class Slot:
     pid: int | None = None
     vitals: Vitals = NOT_RUNNING
     silent_seconds: float = 0.0
+    has_owed_save: bool = False
 
     @property
     def is_frozen(self) -> bool:
@@ -86,6 +90,7 @@ class Slot:
 
     def note(self, vitals: Vitals) -> None:
         self.vitals, self.silent_seconds = vitals, 0.0
+        self.has_owed_save |= vitals.owes_save
 
     def count_silence(self) -> None:
         if self.pid is None:
@@ -195,7 +200,7 @@ class Supervisor:
         slot.pid = process.pid
         if self.least < self.most:
             writer.write(AUTOSCALED)
-        ending = asyncio.create_task(self._end(process, writer, slot.leave))
+        ending = asyncio.create_task(self._end(process, writer, slot))
         listening = asyncio.create_task(self._listen(reader, slot))
         code = await process.wait()
         for task in (ending, listening):
@@ -215,16 +220,21 @@ class Supervisor:
                     announced = True
                     self._announce(json.loads(line))
 
-    async def _end(self, process: Process, writer: asyncio.StreamWriter, leave: asyncio.Event) -> None:
-        """Stop the worker cleanly when `leave` is set. Kill it if it takes too long."""
-        await leave.wait()
+    async def _end(self, process: Process, writer: asyncio.StreamWriter, slot: Slot) -> None:
+        """Stop the worker cleanly when `leave` is set. Kill it if it takes too long, unless it waits for an owed save."""
+        await slot.leave.wait()
         if not self._stopping.is_set():
             writer.write(RETIRE)
             timeouts = [subscription.timeout for subscription in self._worker.subscriptions.values()]
             with contextlib.suppress(TimeoutError):
                 await asyncio.wait_for(self._stopping.wait(), max(map(hang_seconds, timeouts), default=0.0))
-        writer.close()
+        with contextlib.suppress(OSError):  # it has just ended
+            writer.write_eof()  # the vitals still arrive
+        slot.has_owed_save = False
         await asyncio.sleep(self._worker.stop_seconds + LEAVE_SECONDS)
+        while slot.has_owed_save:
+            slot.has_owed_save = False
+            await asyncio.sleep(LEAVE_SECONDS)
         process.kill()
 
     def _announce(self, line: str) -> None:
@@ -270,7 +280,7 @@ async def follow_supervisor(number: int, worker: Worker) -> Callable[[str], None
         worker.stop()
 
     def send(line: bytes) -> None:
-        if not tasks[0].done():
+        if not writer.is_closing():
             writer.write(line)
 
     async def send_vitals() -> None:
@@ -280,5 +290,5 @@ async def follow_supervisor(number: int, worker: Worker) -> Callable[[str], None
             cpu = (time.process_time() - cpu_seconds) / (time.monotonic() - began)
             send(health_of(worker).vitals(name_of())._replace(cpu=cpu).line())
 
-    tasks = [asyncio.create_task(wait()), asyncio.create_task(send_vitals())]
+    _FOLLOWING.extend([asyncio.create_task(wait()), asyncio.create_task(send_vitals())])
     return lambda line: send(f"{json.dumps(line)}\n".encode())

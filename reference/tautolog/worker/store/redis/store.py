@@ -11,8 +11,8 @@ from __future__ import annotations
 import asyncio
 import json
 import logging
-from collections.abc import AsyncIterator, Collection, Iterable, Mapping
-from contextlib import asynccontextmanager, suppress
+from collections.abc import AsyncIterator, Collection, Iterable, Iterator, Mapping
+from contextlib import asynccontextmanager, contextmanager, nullcontext, suppress
 from functools import partial
 from itertools import chain
 from typing import Any
@@ -76,6 +76,7 @@ class RedisStore(Store):
         self._name = self._primary.name
         self._held: dict[str, int] = {}
         self._writes: dict[str, Writes] = {}
+        self._owed: list[Progress] = []
         self._trusted: Redis | None = None
         self._save, self._seen, self._lease, self._reserve, self._release, self._outbox = map(
             self._primary.latest.register_script, (SAVE, SEEN, LEASE, RESERVE, RELEASE, OUTBOX)
@@ -171,6 +172,7 @@ class RedisStore(Store):
         another message of the batch has succeeded. If the worker crashes or loses its connection first, they are sent.
 
         If the save itself fails, the handler's commands have run, too. So the save is repeated, and never the handler.
+        Meanwhile it is one of the `owed_saves`, for which a stop and a rebalance wait.
         """
         ticket = self._key("transaction", uuid4().hex)
         client = await self._client()
@@ -221,12 +223,25 @@ class RedisStore(Store):
         if refusal:  # a record of a batch may belong to any of its messages, so it stays if one of them is finished
             messages = sum(len(offsets) for ranges in progress.finished.values() for offsets in ranges)
             failed = all(map(refusal.concerns, range(messages)))
-        if hold:
-            await self._end_hold(hold, {entry.topic for entry in progress.sent} if failed else ())
-        if replies and isinstance(replies[-1], Exception):
-            await self._repeat_save(evolve(progress, sent=[]) if failed else progress, held, counter, replies[-1])
+        is_unsaved = bool(replies) and isinstance(replies[-1], Exception)
+        with self._owing(progress) if is_unsaved else nullcontext():
+            if hold:
+                await self._end_hold(hold, {entry.topic for entry in progress.sent} if failed else ())
+            if is_unsaved:
+                await self._repeat_save(evolve(progress, sent=[]) if failed else progress, held, counter, replies[-1])
         if refusal:
             raise refusal
+
+    def owed_saves(self) -> Collection[Partition]:
+        return {partition for progress in self._owed for partition in progress.finished}
+
+    @contextmanager
+    def _owing(self, progress: Progress) -> Iterator[None]:
+        self._owed.append(progress)
+        try:
+            yield
+        finally:
+            self._owed.remove(progress)
 
     async def _repeat_save(self, progress: Progress, held: Mapping[str, int], counter: str, error: Exception) -> None:
         """Save the progress of a transaction whose other commands are executed, however long Redis refuses it."""
