@@ -12,9 +12,12 @@ records last. The follower sets its records aside from the first difference on, 
 * In each leader epoch, it first *samples* the first batch of the last old epochs. That finds the usual case at once,
   and also notices a leader that has itself given up records since the last comparison.
 * Once for each broker that leads, it then compares all old batches. A file in the log's folder keeps the progress.
+* If only one replica has a record, it looks for the reason in the rest of both logs (`lone_records.py`).
 
-A node has one such request in flight, and its partitions take turns. Records that only one of the two replicas has on
-its disk are not compared, such as those that the other has compacted or left to the object store.
+A node has one such request in flight, and its partitions take turns.
+
+Some records leave a *doubt*, such as those that the leader has left to the object store. The follower then keeps its
+log, and health says how an operator can have it copied. A doubt is not stored, but neither is any progress after it.
 """
 
 from __future__ import annotations
@@ -24,11 +27,11 @@ from collections import deque
 from collections.abc import Iterator
 from contextlib import suppress
 from functools import partial
-from typing import Final
+from typing import Final, NamedTuple
 
 import attrs
 
-from tautolog.common.steps import FILE, RECORD
+from tautolog.common.steps import ENTRY, FILE, RECORD
 from tautolog.core.log.corruption.aside import Reason
 from tautolog.core.log.corruption.survey import check_cost
 from tautolog.core.log.log import Log
@@ -38,8 +41,9 @@ from tautolog.core.partition.losses.set_aside_truncation import truncate_and_set
 from tautolog.core.partition.partition import Partition
 from tautolog.core.partition.replicas import Replicas
 from tautolog.core.quorum import notes
-from tautolog.core.repair.copies import MOST_BYTES, NoCopy, Repairing, RepairSource
+from tautolog.core.repair.copies import MOST_BYTES, Copy, NoCopy, Repairing, RepairSource
 from tautolog.core.repair.differences import finding_difference
+from tautolog.core.repair.lone_records import LoneRecords, Piece
 from tautolog.core.runtime.node import CONTROLLERS
 from tautolog.core.runtime.ports import StorageError
 from tautolog.core.runtime.problems import OwnProblem, named
@@ -55,6 +59,8 @@ FIRST_PAUSE_MS: Final = 50
 MAX_PAUSE_MS: Final = 10_000
 """The pause after a turn that has failed doubles up to this."""
 WARN_AFTER_MS: Final = 10_000
+FEW_KEYS: Final = 1000
+"""A comparison with more lone records keeps its turn, so that the keys of many partitions do not fill the memory."""
 
 
 def _recovery_epoch(partition: Partition) -> int:
@@ -71,6 +77,15 @@ def _end_of_old_records(partition: Partition) -> int:
     return log.end_offset if first_new is None else min(first_new[1], log.end_offset)
 
 
+class _Doubt(NamedTuple):
+    """The comparison with `leader` cannot tell whether the logs agree at `offsets`. `why` follows "because"."""
+
+    log: Log
+    leader: int
+    offsets: range
+    why: str
+
+
 @attrs.define(eq=False)
 class _Comparison:
     """The comparison of one log in one leader epoch. What it fetches after `end_offset` comes from that leader."""
@@ -81,10 +96,23 @@ class _Comparison:
     end_offset: int
     began_ms: int
     compared_to: dict[str, int] | None = None
-    """The offset below which all batches agree, for the id of each leader. None until the samples agree."""
+    """The offset below which the logs agree, for each `progress_key`. None until the samples agree."""
+    offset: int = 0
+    """Where the comparison of batches continues."""
+    lone: LoneRecords = attrs.Factory(LoneRecords)
+    cleaned_to: int = 0
+    """No cleaner had seen a record from this offset on, when the last piece of batches was compared."""
+    explained_to: int = 0
+    has_doubt: bool = False
     pieces: int = 0
     obstacle: str = ""
     pause_ms: int = FIRST_PAUSE_MS
+
+    @property
+    def progress_key(self) -> str:
+        """0.14 has stored its progress under the leader's id, but has skipped lone records."""
+        leader = self.partition.leader
+        return f"{leader} by key" if self.log.config.compacts else str(leader)
 
     def samples(self) -> list[int]:
         """The first offsets of the last old epochs."""
@@ -105,10 +133,11 @@ class _Comparison:
 
 
 class _DifferenceError(Exception):
-    """The leader has other records from `offset` on."""
+    """The leader has other records from `offset` on. `what` follows the words "leader N"."""
 
-    def __init__(self, offset: int) -> None:
+    def __init__(self, offset: int, what: str = "has other records at the first of these offsets") -> None:
         self.offset = offset
+        self.what = what
 
 
 class Comparisons:
@@ -123,6 +152,7 @@ class Comparisons:
         self._is_busy = False
         self._differences: dict[Partition, int] = {}
         """The offset of each difference whose records are not set aside yet."""
+        self._doubts: dict[Partition, _Doubt] = {}
         replicas.replication.follows = self._begin
         runtime.problems.watch(self._problems)
 
@@ -133,6 +163,15 @@ class Comparisons:
                 text = f"has other records in {named([key])} than its leader, from offset {offset} on"
                 advice = "Wait until it has set its own aside. If this persists, check its disk and its free space."
                 yield OwnProblem("replicas-differ", text, advice, [key])
+        for partition, doubt in self._doubts.items():
+            if self._is_open(partition) and partition.log is doubt.log and doubt.log.start_offset < doubt.offsets.stop:
+                key = partition.topic, partition.index
+                text = f"cannot tell whether it has the same records in {named([key])} as broker {doubt.leader}, "
+                text += f"at offset {max(doubt.offsets.start, doubt.log.start_offset)}, because {doubt.why}"
+                advice = "To copy the partition from its leader, wait until another replica is in sync, stop this "
+                advice += f"broker, move the folder {doubt.log.folder} out of its data directory, and start it. "
+                advice += "Keep the folder, because it may have the only copy of some records."
+                yield OwnProblem("replicas-may-differ", text, advice, [key])
         if slow := list(filter(self._is_slow, self._unfinished.values())):
             keys = [(comparison.partition.topic, comparison.partition.index) for comparison in slow]
             text = f"has not yet compared its records of {named(keys)} with the leader's, as a recovery requires"
@@ -165,6 +204,7 @@ class Comparisons:
             self._queue(comparison)
         else:
             self._differences.pop(partition, None)
+            self._doubts.pop(partition, None)
 
     def _queue(self, comparison: _Comparison) -> None:
         self._due.append(comparison)
@@ -213,41 +253,128 @@ class Comparisons:
             comparison.pause_ms = min(2 * comparison.pause_ms, MAX_PAUSE_MS)
         else:
             comparison.pause_ms = FIRST_PAUSE_MS
-            self._due.append(comparison)
+            if len(comparison.lone.by_key) > FEW_KEYS:
+                self._due.appendleft(comparison)
+            else:
+                self._due.append(comparison)
 
     # comparing
 
     def _turn(self, comparison: _Comparison) -> Repairing[None]:
-        """Compare the next piece, and in the first turn the samples before it."""
+        """Read the next piece, and in the first turn the samples before it."""
         try:
             if comparison.compared_to is None:
                 for offset in comparison.samples():
                     yield from self._comparing(comparison, offset, max_bytes=1)
                 comparison.compared_to = comparison.load()
+                comparison.offset = comparison.compared_to.get(comparison.progress_key, 0)
                 yield FILE
-            yield from self._comparing_next_piece(comparison, comparison.compared_to)
+            lone = comparison.lone
+            if comparison.explained_to or lone.is_full or (lone.by_key and comparison.offset == MAX_OFFSET):
+                yield from self._explaining_next_piece(comparison)
+            elif comparison.offset < MAX_OFFSET:
+                yield from self._comparing_next_piece(comparison)
+            if not comparison.lone.by_key:
+                self._note_progress(comparison, comparison.compared_to)
         except _DifferenceError as difference:
-            self._give_up_records(comparison.partition, difference.offset)
+            self._give_up_records(comparison.partition, difference)
 
-    def _comparing_next_piece(self, comparison: _Comparison, compared_to: dict[str, int]) -> Repairing[None]:
-        partition, leader = comparison.partition, str(comparison.partition.leader)
-        offset = compared_to.get(leader, 0)
-        if offset < MAX_OFFSET:
-            offset = yield from self._comparing(comparison, offset, MOST_BYTES)
-            compared_to[leader] = offset if offset < comparison.end_offset else MAX_OFFSET
+    def _note_progress(self, comparison: _Comparison, compared_to: dict[str, int]) -> None:
+        is_complete = comparison.offset == MAX_OFFSET
+        comparison.explained_to = 0
+        if not comparison.has_doubt and compared_to.get(comparison.progress_key) != comparison.offset:
+            compared_to[comparison.progress_key] = comparison.offset
             comparison.pieces += 1
-            if compared_to[leader] == MAX_OFFSET or comparison.pieces % PIECES_PER_SAVE == 0:
+            if is_complete or comparison.pieces % PIECES_PER_SAVE == 0:
                 comparison.save()
-        if compared_to[leader] == MAX_OFFSET:
-            del self._unfinished[partition]
-            self._differences.pop(partition, None)
+        if is_complete:
+            del self._unfinished[comparison.partition]
+            self._differences.pop(comparison.partition, None)
+            if not comparison.has_doubt:
+                self._doubts.pop(comparison.partition, None)
 
-    def _comparing(self, comparison: _Comparison, offset: int, max_bytes: int) -> Repairing[int]:
-        """Compare the batches from `offset` on, and return the offset after them. Raises `_DifferenceError`."""
+    def _comparing_next_piece(self, comparison: _Comparison) -> Repairing[None]:
+        log, lone, remote = comparison.log, comparison.lone, comparison.partition.remote
+        piece, cleaned_to = yield from self._comparing(comparison, comparison.offset, MOST_BYTES)
+        comparison.cleaned_to = max(comparison.cleaned_to, cleaned_to)
+        only_here = range(
+            max(comparison.offset, log.start_offset, remote.start_offset),
+            min(piece.offsets.start, comparison.end_offset, remote.end_offset),
+        )
+        if only_here:
+            self._doubt(comparison, only_here, "that broker has left them to the object store")
+        yield from lone.collecting(piece)
+        if lone.unreadable_offset is not None:
+            self._doubt_record(comparison, lone.unreadable_offset, "their batches differ, and one cannot be read")
+        if lone.keyless_offset is not None and not log.config.compacts:
+            self._doubt_record(comparison, lone.keyless_offset, "only one of them has this record")
+        comparison.offset = piece.offsets.stop if piece.offsets.stop < comparison.end_offset else MAX_OFFSET
+
+    def _explaining_next_piece(self, comparison: _Comparison) -> Repairing[None]:
+        """Look for the keys of the lone records in all that a cleaner may have seen, and then judge the rest."""
+        lone = comparison.lone
+        if comparison.log.end_offset < comparison.cleaned_to:
+            raise NoCopy("has records that this replica must fetch first")
+        if comparison.explained_to >= comparison.cleaned_to:
+            yield from self._judging(comparison)
+            return
+        first_offset = 0 if lone.has_tombstones else lone.first_offset
+        piece, _ = yield from self._reading(comparison, max(comparison.explained_to, first_offset), MOST_BYTES)
+        yield from lone.explaining(piece)
+        comparison.explained_to = piece.offsets.stop
+
+    def _judging(self, comparison: _Comparison) -> Repairing[None]:
+        """Take the next lone record that is a difference. Raises `_DifferenceError` if a new look confirms it.
+
+        Meanwhile, a cleaner may have removed it together with its explanation, or its transaction may be aborted.
+        """
+        lone = comparison.lone
+        while lone.by_key:
+            digest, record = lone.by_key.popitem()
+            if record.is_difference:
+                lone.by_key[digest] = record  # the turn may end at any step
+                break
+            yield ENTRY
+        else:
+            return
+        piece, _ = yield from self._reading(comparison, record.offset, max_bytes=1)
+        again = LoneRecords()
+        yield from again.collecting(piece)
+        del lone.by_key[digest]
+        if digest not in again.by_key:
+            return
+        if comparison.log.config.compacts:
+            raise _DifferenceError(lone.first_offset, f"has another last value for the key of offset {record.offset}")
+        # An operator may have discarded a damaged range on either broker, so this shows no other history.
+        self._doubt_record(comparison, record.offset, "only one of them has this record")
+        comparison.lone = LoneRecords()
+
+    def _doubt_record(self, comparison: _Comparison, offset: int, why: str) -> None:
+        self._doubt(comparison, range(offset, offset + 1), why)
+
+    def _doubt(self, comparison: _Comparison, offsets: range, why: str) -> None:
+        """Keep the doubt that retention ends last."""
+        partition = comparison.partition
+        if not comparison.has_doubt or self._doubts[partition].offsets.stop < offsets.stop:
+            self._doubts[partition] = _Doubt(comparison.log, partition.leader, offsets, why)
+        comparison.has_doubt = True
+
+    def _comparing(self, comparison: _Comparison, offset: int, max_bytes: int) -> Repairing[tuple[Piece, int]]:
+        """`_reading`, but raise `_DifferenceError` if the batches differ."""
+        piece, cleaned_to = yield from self._reading(comparison, offset, max_bytes)
+        own = [(copy.batch, copy.data) for copy in piece.own]
+        leaders = [(copy.batch, copy.data) for copy in piece.leaders]
+        difference = yield from finding_difference(own, leaders, piece.offsets.start)
+        if difference is not None:
+            raise _DifferenceError(difference)
+        return piece, cleaned_to
+
+    def _reading(self, comparison: _Comparison, offset: int, max_bytes: int) -> Repairing[tuple[Piece, int]]:
+        """Return the next batches of both logs from `offset` on, and an offset that no cleaner has passed."""
         partition, log = comparison.partition, comparison.log
         offset = max(offset, log.start_offset)
         if offset >= log.end_offset:
-            return MAX_OFFSET
+            return Piece([], [], range(offset, MAX_OFFSET)), log.end_offset
         source = self._leader_of(partition)
         last_epoch, end_offset = log.local.last_epoch, log.end_offset
         copies = yield from source.fetching(offset, max_bytes, last_epoch)
@@ -257,16 +384,18 @@ class Comparisons:
             raise NoCopy("does not have the last record of this log")
         if log.local.is_provisional:
             raise StorageError("this log is being repaired")
+        if log.config.compacts and not source.knows_outcomes:
+            raise NoCopy("is repairing its log")
         offset = max(offset, source.last.log_start_offset, log.start_offset)
-        data = bytes((yield from log.reader.reading(offset, max_bytes, log.end_offset)))
-        own = [(batch, data) for batch in batches(data)]
+        data = memoryview(bytes((yield from log.reader.reading(offset, max_bytes, log.end_offset))))
+        own = [Copy(batch, data, log.producers.was_aborted(batch)) for batch in batches(data)]
+        # A new leader's high watermark may lag behind the cleaner of a former one, from which this log was copied.
+        cleaned_to = max(source.last.high_watermark, shared.end_offset, log.end_offset)
         yield check_cost(len(data)) + len(own)
         if not own or not copies:
-            return MAX_OFFSET
-        difference = yield from finding_difference(own, [(copy.batch, copy.data) for copy in copies], offset)
-        if difference is not None:
-            raise _DifferenceError(difference)
-        return min(own[-1][0].next_offset, copies[-1].batch.next_offset)
+            return Piece([], [], range(offset, MAX_OFFSET)), cleaned_to
+        end_offset = min(own[-1].batch.next_offset, copies[-1].batch.next_offset)
+        return Piece(own, copies, range(offset, end_offset)), cleaned_to
 
     def _leader_of(self, partition: Partition) -> RepairSource:
         leader = self._metadata.image.brokers.get(partition.leader)
@@ -277,14 +406,14 @@ class Comparisons:
 
     # after a difference
 
-    def _give_up_records(self, partition: Partition, offset: int) -> None:
-        """Set the records from `offset` on aside, and follow the leader again. Raises `StorageError`.
+    def _give_up_records(self, partition: Partition, difference: _DifferenceError) -> None:
+        """Set the records from a difference on aside, and follow the leader again. Raises `StorageError`.
 
         The controller may count this replica as in sync all along. So it is treated like one that has lost the end of
         its log, and does not lead until it has fetched those offsets again (`losses/log_reports.py`).
         """
         log, manifest, replication = partition.log, self._replicas.watch.manifest, self._replicas.replication
-        self._differences[partition] = offset
+        self._differences[partition] = difference.offset
         if partition.truncating:
             raise StorageError("this log is being truncated")
         self._runtime.storage.remove(f"{log.folder}/{PROGRESS_FILE}")  # it has agreed with other leaders
@@ -292,14 +421,11 @@ class Comparisons:
         manifest.note(log.folder, set_aside_to=log.end_offset + 1)
         manifest.write()
         replication.reports.expect_loss(partition)
-        why = (
-            f"leader {partition.leader} has other records at the first of these offsets, "
-            "because restored nodes took writes before the recovery"
-        )
+        why = f"leader {partition.leader} {difference.what}, because restored nodes took writes before the recovery"
         if (old_end := _end_of_old_records(partition)) < log.end_offset:
             why += f"; it has those from offset {old_end} on, too, so do not send them again"
         then = partial(self._follow_again, partition, log.end_offset)
-        truncate_and_set_aside(self._runtime, partition, offset, Reason(why), then)
+        truncate_and_set_aside(self._runtime, partition, difference.offset, Reason(why), then)
         replication.removed(partition)  # a response in flight must append nothing
         del self._unfinished[partition]
 

@@ -8,7 +8,7 @@ Equal checksums show that at once. But each replica compacts its log by itself, 
 
 So only what compaction never changes counts as a difference: the offsets and the producer of a batch, its first
 timestamp unless that has become a delete horizon, and each record that both replicas still have. A batch or a record
-that one of them lacks is no difference.
+that one of them lacks is left to `lone_records.py`.
 """
 
 from __future__ import annotations

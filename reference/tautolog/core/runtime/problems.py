@@ -36,6 +36,7 @@ SEVERITIES: Final = {
     "records-set-aside": "error",
     "unacknowledged-set-aside": "warning",
     "replicas-differ": "error",
+    "replicas-may-differ": "warning",
     "replicas-not-compared": "warning",
     "replica-lost": "error",
     "records-lost": "error",

@@ -1,5 +1,7 @@
 """Two of three nodes are restored and take writes, so two leaders write in one epoch. Then the third is recovered."""
 
+import json
+import re
 from functools import partial
 
 import pytest
@@ -11,8 +13,10 @@ from support.sizes import seeds, size
 from support.storage.logs import compact_some
 from tautolog.core.controller.recovery import ClusterRecovery
 from tautolog.core.log.corruption import aside
+from tautolog.core.log.segments.segment import MAX_OFFSET
 from tautolog.core.partition.follower import fetcher
-from tautolog.core.repair import comparing, copies
+from tautolog.core.quorum import notes
+from tautolog.core.repair import comparing, copies, lone_records
 from tautolog.core.runtime.ports import StorageError
 from tautolog.core.runtime.runtime import Runtime
 from tautolog.protocol.messages.elect_leaders import ElectLeadersRequest
@@ -41,9 +45,11 @@ class Histories(ModelledCluster):
         return super().kinds(node_id) - {"removals-paused"}  # as after each recovery
 
     def write_all(self, *batches):
-        """Each text is a batch with a record `key=value` for each word. Equal texts give equal bytes."""
+        """Each text is a batch with a record `key=value` or a tombstone `key=` for each word. Equal texts give equal bytes."""
         for words in batches:
-            pairs = [tuple(word.encode().split(b"=")) for word in words.split()]
+            pairs = [
+                (key.encode(), value.encode() or None) for key, value in (word.split("=") for word in words.split())
+            ]
             self.send_batch(build(pairs, timestamp=WALL_MS))
         self.run(600)
 
@@ -103,6 +109,29 @@ class Histories(ModelledCluster):
         log = self.log(node_id)
         return [_word(record) for record in log.reader.records(log.start_offset)]
 
+    def table(self, node_id):
+        """The last value of each key."""
+        values = dict(word.split("=") for word in self.words(node_id))
+        return {key: value for key, value in values.items() if value}
+
+    def all_kinds(self):
+        return set().union(*map(self.kinds, self.processes))
+
+    def follow_advice(self, node_id):
+        """Copy the partition as `replicas-may-differ` says."""
+        (problem,) = (p for p in self.processes[node_id].broker.problems.now() if p.kind == "replicas-may-differ")
+        folder = re.search(r"move the folder (\S+) out of its data directory", problem.advice)[1]
+        disk = self.processes[node_id].disk
+
+        def move_folder():
+            for name in disk.list(folder):
+                disk.remove(f"{folder}/{name}")
+            disk.remove(folder)
+            disk.sync_all()
+
+        self.restart(node_id, meanwhile=move_folder)
+        self.run(2 * comparing.WARN_AFTER_MS)
+
     def set_aside(self, node_id):
         disk = self.processes[node_id].disk
         stored = (found for entry in aside.entries(disk) for found in aside.batches(disk, entry))
@@ -119,7 +148,7 @@ class Histories(ModelledCluster):
 
 
 def _word(record):
-    return f"{record.key.decode()}={record.value.decode()}"
+    return f"{record.key.decode()}={(record.value or b'').decode()}"
 
 
 SAME = [f"s={number}" for number in range(6)]
@@ -158,7 +187,115 @@ def test_difference_is_found_in_what_compaction_has_left(compacted):
     assert errors(world)
 
 
-def test_replicas_that_differ_only_by_their_compaction_raise_no_alarm():
+HIDDEN = {
+    "a key": (["gone=1"], ["x=0", "x=1"]),
+    "a key amid others": (["x=0", "gone=1", "x=1"], ["x=0", "x=7", "x=1"]),
+    "a later value": (["x=0", "a=1", "x=1"], ["x=0", "x=7", "x=1"]),
+    "a tombstone": (["x=0", "a=", "x=1"], ["x=0", "x=7", "x=1"]),
+    "a part of a batch": (["x=0 gone=1 y=0", "x=1"], ["x=0 x=7 y=0", "x=1"]),
+}
+
+
+@pytest.mark.parametrize("max_keys", [1, lone_records.MAX_KEYS])
+@pytest.mark.parametrize("leader", [1, 3])
+@pytest.mark.parametrize("hidden", HIDDEN)
+def test_difference_is_found_although_one_replica_has_compacted_its_record_away(hidden, leader, max_keys, monkeypatch):
+    monkeypatch.setattr(comparing, "MOST_BYTES", 200)
+    monkeypatch.setattr(lone_records, "MAX_KEYS", max_keys)
+    world = Histories(**COMPACTED).split(*HIDDEN[hidden])
+    world.holds_repairs = True
+    world.recover().elect(leader)
+    world.write_all("n=1")
+    world.compact(1)
+    world.compact(2)
+    wanted = world.table(leader)
+    assert world.table(1) != world.table(3)
+    words = {node_id: world.words(node_id) for node_id in world.processes}
+    world.holds_repairs = False
+    world.run(30_000)
+    assert [world.table(node_id) for node_id in world.processes] == [wanted] * 3
+    assert world.all_kinds() == {"records-set-aside"}
+    for node_id in world.processes:
+        assert {*world.words(node_id), *world.set_aside(node_id)} >= set(words[node_id])
+
+
+def test_progress_of_the_last_release_does_not_count_for_a_compacted_log():
+    world = Histories(**COMPACTED).split(*HIDDEN["a key"])
+    world.holds_repairs = True
+    world.recover().elect(1)
+    world.compact(1)
+    progress = json.dumps([world.partition.remote.unknown_below_epoch, {"1": MAX_OFFSET}])
+    notes.save(world.processes[3].disk, comparing.PROGRESS_FILE, progress, world.log(3).folder)
+    world.holds_repairs = False
+    world.run(30_000)
+    assert "gone" not in world.table(3)
+
+
+def test_record_that_is_compacted_with_its_explanation_during_the_comparison_is_no_difference(monkeypatch):
+    monkeypatch.setattr(comparing, "MOST_BYTES", 1)
+    world = Histories(**COMPACTED)
+    world.write_all("a=0", "k=0", "b=0", "k=1", "c=0")
+    world.holds_repairs = True
+    world.recover().elect(1)
+    world.compact(1)
+    explaining = lone_records.LoneRecords.explaining
+
+    def pausing(lone, piece):
+        world.holds_repairs = True
+        monkeypatch.setattr(lone_records.LoneRecords, "explaining", explaining)
+        return explaining(lone, piece)
+
+    monkeypatch.setattr(lone_records.LoneRecords, "explaining", pausing)
+    world.holds_repairs = False
+    assert world.run(30_000, lambda: world.holds_repairs)
+    world.write_all("k=2")
+    for node_id in world.processes:
+        world.compact(node_id)
+    world.holds_repairs = False
+    world.run(30_000)
+    assert not world.all_kinds()
+
+
+def test_health_says_how_to_copy_records_that_the_leader_has_left_to_the_store():
+    world = Histories(**WITH_STORE).split(["d=1"], ["d=2"])
+    world.holds_repairs = True
+    world.recover().elect(1)
+    world.roll(1, 2)
+    world.write_all("n=1")
+    world.upload()
+    assert world.run(60_000, lambda: world.partition.remote.end_offset == 4)
+    world.upload(enabled=False)
+    for node_id in (1, 2):
+        world.act(node_id, lambda _, node_id=node_id: world.log(node_id).retention.delete_before(4))
+    world.holds_repairs = False
+    world.run(20_000)
+    assert "d=1" in world.words(3)
+    assert world.all_kinds() == world.kinds(3) == {"replicas-may-differ"}
+    world.restart(3)
+    assert world.run(20_000, lambda: world.kinds(3) == {"replicas-may-differ"})
+    world.follow_advice(3)
+    assert (world.words(3), len(world.partition.isr), world.all_kinds()) == (["n=1"], 3, set())
+
+
+def test_health_says_how_to_copy_a_record_that_one_replica_lacks_without_compaction():
+    world = Histories(**COMPACTED).split(*HIDDEN["a key"])
+    world.holds_repairs = True
+    world.recover().elect(1)
+    world.compact(1)
+    world.compact(2)
+    world.ask(1, requests.alter_configs("t", {"cleanup.policy": "delete"}), 1)
+    world.run(1000)
+    world.holds_repairs = False
+    world.run(20_000)
+    assert "gone" in world.table(3)
+    assert world.all_kinds() == world.kinds(3) == {"replicas-may-differ"}
+    world.follow_advice(3)
+    assert (world.words(3), len(world.partition.isr), world.all_kinds()) == (world.words(1), 3, set())
+
+
+@pytest.mark.parametrize("max_keys", [1, lone_records.MAX_KEYS])
+def test_replicas_that_differ_only_by_their_compaction_raise_no_alarm(max_keys, monkeypatch):
+    monkeypatch.setattr(lone_records, "MAX_KEYS", max_keys)
     world = Histories(**COMPACTED)
     world.transaction(ControlType.ABORT)
     world.transaction(ControlType.COMMIT)
