@@ -22,7 +22,7 @@ _HEAD = """\
 # Configuration reference
 
 Tautolog recognizes every config of Apache Kafka 4.4.0, with the same name. The defaults are Kafka's too, but
-[two are higher](../how-to/run-a-broker.md#choose-the-number-of-replicas) than the 1 in the tables below:
+[two are higher](../how-to/run-a-broker.md#choose-the-number-of-replicas) than its 1:
 `default.replication.factor` is 3 if the cluster has three brokers, and `min.insync.replicas` is 2 for a partition with
 three or more replicas.
 
@@ -97,6 +97,10 @@ UNTESTED: frozenset[str] = frozenset()
 _EFFECTS = {Effect.WORKS: "works", Effect.UNUSED: "no effect", Effect.REFUSED: "refused"}
 _UPDATE_MODES = {"cluster": "cluster-wide", "broker": "per-broker", "static": "read-only"}
 _NAMES_PER_ROW = 12
+_HIGHER_DEFAULTS = {
+    "default.replication.factor": "`3`, or the number of brokers if that is less",
+    "min.insync.replicas": "`2` with three or more replicas, otherwise `1`",
+}
 _CONDITIONS = {
     "assignors": ", but other names are refused",
     "bootstrap-servers": " if it names another node and there are no other voters",
@@ -196,6 +200,8 @@ def _by_prefix(names: list[str], words: int = 1) -> list[str]:
 
 
 def _default(config: Definition) -> str:
+    if config.name in _HIGHER_DEFAULTS:
+        return _HIGHER_DEFAULTS[config.name]
     return "none" if config.default is None else f"`{config.default}`" if config.default else "empty"
 
 

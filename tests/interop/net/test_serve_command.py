@@ -7,10 +7,12 @@ import subprocess
 import sys
 
 import pytest
+from click.testing import CliRunner
 
 from support.command import command
 from support.served import TIMEOUT_S, Program, wait_for
 from support.wire.raw_client import RawClient
+from tautolog.cli.main import tautolog
 from tautolog.local.served import Served
 
 
@@ -58,8 +60,15 @@ def test_command_returns_to_the_default_of_min_insync_replicas_although_no_broke
     with Served(tmp_path, {"min.insync.replicas": 2}) as broker:
         config = "cluster", "config", "--bootstrap", broker.bootstrap
         assert "auto" not in command(*config)[1]
+        assert "min.insync.replicas\t2\tcluster" in command(*config, "min.insync.replicas")[1]
+        assert "min.insync.replicas.auto\tfalse\tcluster" in command(*config, "min.insync.replicas.auto")[1]
+        assert "log.removals.paused\tfalse\tdefault" in command(*config, "log.removals.paused")[1]
+        assert "rate is not set" in CliRunner().invoke(tautolog, [*config, "leader.replication.throttled.rate"]).stderr
         assert command(*config, "min.insync.replicas=1", "min.insync.replicas.auto=true")[0] == 0
         assert "min.insync.replicas.auto\ttrue\tcluster" in command(*config)[1]
+        shown = CliRunner().invoke(tautolog, [*config, "min.insync.replicas"])
+        assert "min.insync.replicas\t1\tdefault" in shown.stdout
+        assert "2 for a partition with three or more replicas" in shown.stderr
 
 
 def test_ends_on_sigint(tmp_path):

@@ -8,6 +8,7 @@ from tautolog.client.reading.partitions import PartitionState
 from tautolog.core.configs.broker import KAFKAS_REPLICAS
 from tautolog.core.configs.definitions import Resource
 from tautolog.core.configs.min_insync import AUTO, MIN_INSYNC
+from tautolog.core.controller import creation
 from tautolog.core.metadata.records import BrokerRegistrationChangeRecord, ConfigRecord
 from tautolog.net.monitor import health
 from tautolog.protocol.errors import ErrorCode
@@ -122,6 +123,52 @@ def test_health_names_the_topics_that_were_created_too_early():
     assert world.image.copy().topics["orders"].early_factor == 1, "a snapshot keeps it"
     world.reassign([1, 2, 3])
     assert world.problems() == []
+
+
+def upgraded(monkeypatch, **options):
+    """A cluster whose topics `orders` and `wide` have the records of 0.13."""
+    world = Defaults(**options)
+    with monkeypatch.context() as patch:
+        patch.setattr(creation, "NOT_EARLY", 0)
+        world.create("orders", factor=1)
+        world.create("wide", factor=2)
+    return world
+
+
+@pytest.mark.parametrize("settings", [{}, {"default.replication.factor": "3"}])
+@pytest.mark.parametrize("choice", ["replicate", "confirm"])
+def test_health_names_old_topics_with_one_replica(choice, settings, monkeypatch):
+    world = upgraded(monkeypatch, settings=settings)
+    world.create("chosen", factor=1)
+    (problem,) = world.problems()
+    assert (problem.kind, problem.partitions) == ("few-replicas", [("orders", 0)])
+    assert problem.advice.endswith("run: tautolog cluster config old.single.replicas.confirmed=true")
+    if choice == "replicate":
+        world.reassign([1, 2, 3])
+    else:
+        assert world.configure({"old.single.replicas.confirmed": "true"}) == OK
+    assert world.problems() == []
+
+
+@pytest.mark.parametrize("options", [{"brokers": 2}, {"settings": KAFKAS_REPLICAS}])
+def test_old_topics_are_not_named_in_a_small_cluster_or_if_one_replica_is_the_chosen_default(options, monkeypatch):
+    assert upgraded(monkeypatch, **options).problems() == []
+
+
+def test_new_topic_that_an_operator_reduces_to_one_replica_is_not_named():
+    world = Defaults()
+    world.create("orders")
+    world.reassign([1])
+    assert (world.state.replicas, world.problems()) == ([1], [])
+
+
+@pytest.mark.parametrize(("brokers", "chosen", "shown"), [(1, None, "1"), (3, None, "2"), (3, "1", "1"), (3, "3", "3")])
+def test_broker_shows_the_min_insync_replicas_of_a_new_topic(brokers, chosen, shown):
+    world = Defaults(brokers)
+    if chosen:
+        assert world.configure({MIN_INSYNC: chosen}) == OK
+    world.create("orders")
+    assert world.described(Resource.BROKER, "1")[MIN_INSYNC] == str(world.needed()) == shown
 
 
 @pytest.mark.parametrize(

@@ -21,6 +21,7 @@ _UNLISTED: Final = (
     min_insync.AUTO,
     "log.damage.discard",
     "log.removals.paused",
+    "old.single.replicas.confirmed",
     "log.scrub.bytes.per.second",
     "log.scrub.interval.ms",
     displaced.ENABLE,
@@ -28,20 +29,33 @@ _UNLISTED: Final = (
     displaced.MAX_MOVES,
     DIRECTORY_RATE,
 )
-"""A broker lists these configs only while they are set."""
+"""A broker lists these configs only while they are set, or to a request that names them."""
 
 
 def listed(link: Link, node_id: int | None, names: Sequence[str], *, defaults: bool) -> list[tuple[int, str, Config]]:
     """Return the configs of one broker or of each. Without `names` or `defaults`, leave out those that nobody has set."""
     rows = []
+    follows_replicas = False
     for broker in _brokers(link, node_id):
         found = configs.of_broker(link, broker)
         _check_names(names, found)
+        if unlisted := [name for name in names if name not in found]:
+            found |= configs.of_broker(link, broker, unlisted)
+        follows_replicas |= min_insync.is_auto({name: config.value or "" for name, config in found.items()})
         rows += [
             (broker, name, one)
             for name, one in sorted(found.items())
             if (name in names if names else defaults or one.source != "default")
         ]
+    shown = {name: config for _, name, config in rows}
+    for name in names:
+        if name not in shown:
+            link.cluster.warn(f"{name} is not set")
+        elif name == min_insync.MIN_INSYNC and follows_replicas and shown[name].source == "default":
+            link.cluster.warn(
+                f"this is the {name} of a new topic: while {min_insync.AUTO} is true, it is 2 for a partition with "
+                "three or more replicas, and otherwise 1"
+            )
     return rows
 
 

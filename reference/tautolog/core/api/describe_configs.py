@@ -3,7 +3,8 @@
 The answer has all configs of Kafka 4.4, with their source. The values of passwords are not shown. `docs/reference/configs.md` says which configs
 have an effect. A request that names `allow.everyone.if.no.acl.found` gets its value, which Kafka hides. The rates of replication
 throttles, `remote.storage.url` and the configs `auto.replica.rebalance.*` are listed only while they are set.
-`min.insync.replicas.auto` is listed only while it is true. A topic then shows the highest number of its partitions.
+`min.insync.replicas.auto` is listed only while it is true. A topic then shows the highest `min.insync.replicas` of
+its partitions, and a broker that of a new topic. Of these configs, a request gets those of Tautolog whenever it names them.
 A request that names `tautolog.problems` gets the problems of the broker, as JSON. One that names only `tautolog.remote.bytes` gets the
 remote sizes of the tiered partitions.
 """
@@ -14,6 +15,7 @@ import re
 from collections.abc import Collection
 
 from tautolog.common.steps import RECORD, Steps, finish
+from tautolog.core import few_copies
 from tautolog.core.api._lists import check_resources
 from tautolog.core.api._sliced import now_or_in_slices
 from tautolog.core.configs import definitions, effective, min_insync
@@ -42,9 +44,8 @@ from tautolog.protocol.messages.describe_configs import (
 )
 
 _Result = DescribeConfigsResourceResult
-_LISTED_WHILE_SET = (
-    *RATES,
-    DIRECTORY_RATE,
+_OWN = (
+    few_copies.CONFIRMED,
     PAUSED,
     repairs.DISCARD,
     scrubber.RATE,
@@ -54,6 +55,7 @@ _LISTED_WHILE_SET = (
     displaced.MAX_MOVES,
     URL,
 )
+_LISTED_WHILE_SET = (*RATES, DIRECTORY_RATE, *_OWN)
 _FEW = 8
 """A request for at most this number of resources is answered at once. Such an answer also leaves a node whose disk is
 stalled, which `cluster health` needs."""
@@ -171,15 +173,20 @@ def _broker(broker: Services, wanted: Collection[str]) -> list[_Result]:
         for name in _LISTED_WHILE_SET
         if any(one.source is not Source.DEFAULT for one in effective.broker_synonyms(config, name)[:1])
     ]
-    if min_insync.is_auto(min_insync.stored(config)):
+    is_auto = min_insync.is_auto(min_insync.stored(config))
+    if is_auto:
         given.append(min_insync.AUTO)
+    given += (name for name in (*_OWN, min_insync.AUTO, _OPEN_TO_ALL) if name in wanted)
     listed = {
         name: _entry(d, config.text(name), effective.broker_synonyms(config, name), "brokerconfigs")
         for name, d in known.items()
-        if not d.internal or name in given or (name == _OPEN_TO_ALL and name in wanted)
+        if not d.internal or name in given
     }
+    factor = default_factor(broker.image, config)
     if not config.is_set(DEFAULT_FACTOR):
-        _show_default(listed[DEFAULT_FACTOR], default_factor(broker.image, config))
+        _show_default(listed[DEFAULT_FACTOR], factor)
+    if is_auto and config.get_int(min_insync.MIN_INSYNC) == 1:
+        _show_default(listed[min_insync.MIN_INSYNC], min_insync.by_replicas(range(factor), adding=()))
     entries = list(listed.values())
     unknown = dict.fromkeys(name for _, layer in config.all_layers() for name in layer if name not in known)
     entries += (_unlisted(config.text(name), effective.broker_synonyms(config, name), name) for name in unknown)

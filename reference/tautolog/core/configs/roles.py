@@ -46,6 +46,7 @@ _PATTERNS: Final[Mapping[Role, str]] = {
         replica.* replication.quota.* *.replication.throttled.rate auto.replica.rebalance.rate
         group.* offsets.* offset.metadata.max.bytes share.* errors.deadletterqueue.*
         transaction.* transactional.id.expiration.ms producer.id.expiration.ms
+        old.single.replicas.confirmed
         auto.create.topics.enable fetch.max.bytes max.incremental.fetch.* max.request.partition.size.limit
         quota.* max.connection* connections.max.idle.ms socket.request.max.bytes
     """,

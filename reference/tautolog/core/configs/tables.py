@@ -416,6 +416,7 @@ follower.replication.throttled.rate|works|long|9223372036854775807|0..|cluster|i
 replica.alter.log.dirs.io.max.bytes.per.second|unused|long|9223372036854775807|0..|cluster|internal
 offsets.leader.wait.ms|works|int|0|0..|static|internal
 min.insync.replicas.auto|works|boolean|~||cluster|internal
+old.single.replicas.confirmed|works|boolean|false||cluster|internal
 unclean.recovery.timeout.ms|works|int|300000|0..|cluster|internal
 auto.replica.rebalance.enable|works|boolean|true||cluster|internal
 auto.replica.rebalance.rate|works|long|10485760|1..|cluster|internal

@@ -16,7 +16,7 @@ from tautolog.core.controller.placement import Candidate, place
 from tautolog.core.metadata import disks, names
 from tautolog.core.metadata.cordons import is_cordoned
 from tautolog.core.metadata.image import Image, PartitionImage, partition_record
-from tautolog.core.metadata.records import ConfigRecord, MetadataRecord, TopicRecord
+from tautolog.core.metadata.records import NOT_EARLY, ConfigRecord, MetadataRecord, TopicRecord
 from tautolog.core.runtime.ports import Chance
 from tautolog.core.runtime.reloading import Part
 from tautolog.core.runtime.store_calls import URL
@@ -195,7 +195,7 @@ def _is_factor_chosen(config: BrokerConfig, topic: CreatableTopic) -> bool:
 def _early_factor(config: BrokerConfig, topic: CreatableTopic, factor: int) -> int:
     """Return `TopicRecord.early_factor` for a topic that gets `factor` replicas."""
     is_capped = config.get_int(MAX_FACTOR) > 0
-    return 0 if _is_factor_chosen(config, topic) or is_capped or factor == USUAL_FACTOR else factor
+    return NOT_EARLY if _is_factor_chosen(config, topic) or is_capped or factor == USUAL_FACTOR else factor
 
 
 def _capped(image: Image, brokers: list[int], most: int) -> list[int]:

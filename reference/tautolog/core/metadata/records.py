@@ -90,13 +90,20 @@ class BrokerRegistrationChangeRecord(NamedTuple):
     in_controlled_shutdown: int = 0
 
 
+NOT_EARLY: Final = -1
+"""The `early_factor` of a topic whose number of replicas somebody has chosen, or is the full default."""
+
+
 class TopicRecord(NamedTuple):
     """A topic was created. Its partitions follow."""
 
     name: str
     topic_id: bytes
     early_factor: int = 0
-    """The number of replicas, if the topic got fewer than the default only because brokers were lacking."""
+    """The number of replicas, if the topic got fewer than the default only because brokers were lacking.
+
+    Otherwise `NOT_EARLY`. Up to 0.13 it is always 0, and 0.14 has stored 0 in place of `NOT_EARLY`.
+    """
 
 
 class PartitionRecord(NamedTuple):

@@ -49,6 +49,7 @@ ELSEWHERE = {f"topic:{name}": test for name, test in OF_THE_LOG.items()} | {
         "unit/core/controller/test_spreading.py::test_moves_are_few_and_throttled_and_survive_the_controller",
     ),
     "unclean.recovery.timeout.ms": "unit/core/controller/test_elections_by_logs.py::test_stale_replica_waits_for_one_that_should_be_complete",
+    "old.single.replicas.confirmed": "simulation/core/test_default_replicas.py::test_health_names_old_topics_with_one_replica",
     "min.insync.replicas.auto": "simulation/core/test_default_replicas.py::test_upgraded_cluster_keeps_its_value",
     "offsets.leader.wait.ms": "simulation/core/test_groups_in_power_cuts.py::test_consumer_waits_for_any_absent_leader_if_configured",
     "broker.rack": "unit/core/api/test_metadata.py::test_metadata_contains_the_rack",
