@@ -18,6 +18,14 @@ from typing import Final, NamedTuple
 ITERATIONS: Final = range(4096, 16_384 + 1)
 """The numbers of iterations that Kafka accepts."""
 
+REPLACED_PASSWORD_MS: Final = 3_600_000
+"""A connection ends this long after its password was replaced, which leaves time for a rotation."""
+DISCONNECTING_SALT: Final = b"tautolog-disconnect:"
+"""A credential whose salt begins like this ends the connections of its user at once.
+
+Kafka's request and record have no field for that wish, and only the salt reaches each broker as the client sent it.
+"""
+
 _BASE64: Final = rb"(?:[A-Za-z0-9+/]{4})*(?:[A-Za-z0-9+/]{2}==|[A-Za-z0-9+/]{3}=)?"
 _CLIENT_FIRST: Final = rb"([ny],(?:a=([^,]+))?,)(n=([^,]+),r=([^,]+)(?:,.*)?)"
 _SERVER_FIRST: Final = rb"r=([^,]+),s=(%b),i=([0-9]{1,9})(?:,.*)?" % _BASE64
@@ -33,6 +41,11 @@ class UserScramCredentialRecord(NamedTuple):
     stored_key: bytes
     server_key: bytes
     iterations: int
+
+    @property
+    def disconnects(self) -> bool:
+        """Whether the earlier logins of the user end when a broker gets this record."""
+        return self.salt.startswith(DISCONNECTING_SALT)
 
     def __repr__(self) -> str:
         return f"UserScramCredentialRecord({self.name!r}, {self.mechanism}, keys hidden)"

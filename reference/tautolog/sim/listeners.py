@@ -19,6 +19,6 @@ def as_configured(broker: Any, endpoint: Endpoint, say: Say) -> Endpoint:
         return endpoint
     security = Security(broker.config, [endpoint.name], CONTROLLERS, say)
     security.attach(broker.config, lambda: broker.image.users)
-    broker.metadata.subscribe(security.note_deletions)
+    broker.metadata.subscribe(security.note_revocations)
     limits = Limits(of_clients=ClientLimits(broker, clock=lambda: 0.0))
     return endpoint._replace(limits=limits, connection=connections_of(security.policies[endpoint.name]))

@@ -13,7 +13,7 @@ def test_user_that_leaves_the_list_of_plain_is_deleted_and_one_with_a_new_passwo
     config.change(for_all={}, for_this={JAAS: 'M required user_ann="new";'})
     security.refresh()
     policy = security.policies["SASL_PLAINTEXT"]
-    assert [policy.was_deleted(user, "PLAIN", 0) for user in ("ann", "bob")] == [False, True]
+    assert [policy.revocation(user, "PLAIN", 0) for user in ("ann", "bob")] == [None, "the user is deleted"]
 
 
 def test_listener_that_opens_with_the_last_deletion_warns():
@@ -23,8 +23,8 @@ def test_listener_that_opens_with_the_last_deletion_warns():
     security = Security(config, ["PLAINTEXT"], None, lambda _level, text: lines.append(text))
     security.attach(config, lambda: users)
     lines.clear()
-    security.note_deletions(Changes(deleted_users=["bob"]))
+    security.note_revocations(Changes(deleted_users=["bob"]))
     assert lines == []
     users.clear()
-    security.note_deletions(Changes(deleted_users=["ann"]))
+    security.note_revocations(Changes(deleted_users=["ann"]))
     assert lines == ["the last user is deleted, so the listener PLAINTEXT accepts anonymous clients"]

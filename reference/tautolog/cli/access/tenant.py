@@ -38,6 +38,9 @@ def add(
 
     The tenant has full access to the topics, groups and transactional ids that start with its prefix, and cannot see any others. The
     command prompts for the password. If standard input is not a terminal, the password is read from its first line.
+
+    Tautolog closes the connections that still use a replaced password after an hour; `tautolog user add --disconnect`
+    closes them now.
     """
     wanted = quota_values(quotas, "--quota")
     added, existed = tenants.add(cluster, name, prefix, wanted, None if no_password else read_password())

@@ -12,6 +12,7 @@ from tautolog.cli.remote import cluster_options
 from tautolog.client import lines
 from tautolog.client.admin import acls, users
 from tautolog.client.cluster import Cluster
+from tautolog.client.errors import Failed
 from tautolog.client.link import CHANGE_MS, connect
 from tautolog.protocol import scram
 
@@ -31,25 +32,48 @@ def user() -> None:
     show_default=True,
     help="More iterations make it slower to guess the password from a stolen disk.",
 )
+@click.option("--disconnect", is_flag=True, help="Close the user's connections now, for example after a leak.")
 @cluster_options
-def add(name: str, *, cluster: Cluster, mechanism: str | None, iterations: int) -> None:
+def add(name: str, *, cluster: Cluster, mechanism: str | None, iterations: int, disconnect: bool) -> None:
     """Add the user NAME, or replace its password.
 
     The command prompts for the password. If standard input is not a terminal, the password is read from its first line.
+
+    Tautolog closes the connections that still use a replaced password after an hour. Apache Kafka does not.
     """
     if not name or not name.isprintable():
         raise Usage(f"{name!r} is not a valid user name: use printable characters")
     password = read_password()
+    mechanisms = [mechanism] if mechanism else list(scram.BY_NAME)
     with connect(cluster, CHANGE_MS) as link:
-        inherited = users.inherited_acls(cluster, name)  # afterwards the own password may have changed
-        existed = users.set_password(link, name, password, [mechanism] if mechanism else scram.BY_NAME, iterations)
-    if existed:
+        exists = name in users.by_name(link)
+        # Afterwards the own password may have changed.
+        inherited = [] if exists else users.inherited_acls(cluster, name)
+        keeping = users.keeping_connections(cluster) if exists else []
+        if disconnect and not exists:
+            raise Failed(f"user {name} does not exist on {cluster}: check the name, or leave out --disconnect")
+        if disconnect and keeping:
+            raise Failed(
+                f"--disconnect needs Tautolog 0.15 or newer, and broker {keeping[0]} is not, so nothing has changed; "
+                "replace the password without it, and restart the brokers"
+            )
+        users.set_password(link, name, password, mechanisms, iterations, disconnect=disconnect)
+    if exists:
         printing.line(f"changed the password of user {name}")
+        printing.line(_fate_of_connections(keeping, disconnect=disconnect))
     elif inherited:
         printing.line(f"added user {name}, who gets the ACLs that name it already:")
         printing.show(acls.COLUMNS, acls.rows(inherited))
     else:
         printing.line(f"added user {name}")
+
+
+def _fate_of_connections(keeping: list[int], *, disconnect: bool) -> str:
+    if disconnect:
+        return "the brokers close its connections within seconds"
+    if keeping:
+        return f"its open connections can stay, because broker {keeping[0]} is not Tautolog 0.15 or newer"
+    return "connections that still use the old password end in an hour; to end them now, repeat this with --disconnect"
 
 
 @user.command("list")

@@ -8,12 +8,13 @@ import shlex
 from collections.abc import Collection
 from typing import Any, Final
 
-from tautolog.client.admin import acls
+from tautolog.client.admin import acls, configs
 from tautolog.client.cluster import Cluster
 from tautolog.client.errors import Failed
 from tautolog.client.link import CHANGE_MS, FIRST, Link, connect
 from tautolog.client.outcomes import Outcomes
 from tautolog.client.protocol import Api
+from tautolog.core.metadata import releases
 from tautolog.core.metadata.acls import WILDCARD, Acl
 from tautolog.protocol import scram
 from tautolog.protocol.errors import ErrorCode
@@ -23,6 +24,7 @@ from tautolog.protocol.messages.alter_user_scram_credentials import (
     ScramCredentialDeletion,
     ScramCredentialUpsertion,
 )
+from tautolog.protocol.messages.describe_configs import DescribeConfigsRequest, DescribeConfigsResource
 from tautolog.protocol.messages.describe_user_scram_credentials import DescribeUserScramCredentialsRequest
 
 DESCRIBE_USERS: Final = Api(api_keys.DESCRIBE_USER_SCRAM_CREDENTIALS, 0, 0)
@@ -42,19 +44,54 @@ def by_name(link: Link) -> dict[str, dict[str, int]]:
     }
 
 
-def set_password(link: Link, name: str, password: bytes, wanted: Collection[str], iterations: int) -> bool:
-    """Give a user this password, for the `wanted` mechanisms and no others. Return whether the user existed."""
+def set_password(
+    link: Link, name: str, password: bytes, wanted: Collection[str], iterations: int, *, disconnect: bool = False
+) -> bool:
+    """Give a user this password, for the `wanted` mechanisms and no others. Return whether the user existed.
+
+    With `disconnect`, the brokers close its connections, if they are not `keeping_connections`.
+    """
     before = by_name(link).get(name, {})
     outcomes = Outcomes(link.cluster, wanted, lambda mechanism: f"the {mechanism} password of user {name}")
     for mechanism in wanted:
-        number, digest = scram.BY_NAME[mechanism]
-        salt = secrets.token_bytes(32)
-        salted = hashlib.pbkdf2_hmac(digest, password, salt, iterations)
-        upsertion = ScramCredentialUpsertion(name, number, iterations, salt, salted)
-        _change(link, outcomes, mechanism, upsertions=[upsertion])
+        _change(link, outcomes, mechanism, upsertions=[_upsertion(name, password, mechanism, iterations)])
     outcomes.check(lambda done: f"the new password works for {', '.join(done)}")  # before the old one is removed
     _remove(link, name, [one for one in before if one not in wanted])
+    if disconnect and before:
+        # This comes last, because the old password must work no more, and this link may be one of those connections.
+        mechanism = min(wanted)
+        upsertion = _upsertion(name, password, mechanism, iterations, scram.DISCONNECTING_SALT)
+        outcomes = Outcomes(
+            link.cluster, [mechanism], lambda _: f"the disconnect of user {name}, who has the new password"
+        )
+        _change(link, outcomes, mechanism, upsertions=[upsertion])
+        outcomes.check()
     return bool(before)
+
+
+def _upsertion(
+    name: str, password: bytes, mechanism: str, iterations: int, salt_prefix: bytes = b""
+) -> ScramCredentialUpsertion:
+    number, digest = scram.BY_NAME[mechanism]
+    salt = salt_prefix + secrets.token_bytes(32)
+    salted = hashlib.pbkdf2_hmac(digest, password, salt, iterations)
+    return ScramCredentialUpsertion(name, number, iterations, salt, salted)
+
+
+def keeping_connections(cluster: Cluster) -> list[int]:
+    """Return the brokers that never end the connections of a replaced password: Apache Kafka, and Tautolog up to 0.14.
+
+    Those name no release. A broker that does not respond is not among them, because it may only be restarting.
+    """
+    with connect(cluster) as link:
+
+        def names_no_release(node_id: int) -> bool:
+            resource = DescribeConfigsResource(configs.BROKER, str(node_id), [releases.FEATURE])
+            response = link.maybe(node_id, configs.DESCRIBE_CONFIGS, DescribeConfigsRequest([resource]))
+            return response is not None and not any(result.configs for result in response.results)
+
+        brokers = [broker.node_id for broker in link.metadata([]).brokers]
+        return sorted(node_id for node_id, keeps in link.each(brokers, names_no_release).items() if keeps)
 
 
 def delete(link: Link, name: str) -> None:

@@ -6,7 +6,7 @@ throttles, `remote.storage.url` and the configs `auto.replica.rebalance.*` are l
 `min.insync.replicas.auto` is listed only while it is true. A topic then shows the highest `min.insync.replicas` of
 its partitions, and a broker that of a new topic. Of these configs, a request gets those of Tautolog whenever it names them.
 A request that names `tautolog.problems` gets the problems of the broker, as JSON. One that names only `tautolog.remote.bytes` gets the
-remote sizes of the tiered partitions.
+remote sizes of the tiered partitions, and one that names only `tautolog.release` the number of the broker's release.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ from tautolog.core.configs.throttles import DIRECTORY_RATE, RATES
 from tautolog.core.confirmed_metadata import PAUSED
 from tautolog.core.controller import config_changes
 from tautolog.core.controller.creation import DEFAULT_FACTOR, Refusal, default_factor
-from tautolog.core.metadata import displaced, names
+from tautolog.core.metadata import displaced, names, releases
 from tautolog.core.remote import sizes
 from tautolog.core.repair import repairs, scrubber
 from tautolog.core.runtime import problems
@@ -98,6 +98,8 @@ def _describing(broker: Services, body: DescribeConfigsRequest) -> Steps[Describ
             found = [_Result(*one, read_only=True, config_source=Source.DEFAULT) for one in sizes.entries(broker.image)]
             results.append(DescribeConfigsResult(ErrorCode.NONE, "", kind, name, found))
             continue
+        if kind == Resource.BROKER and resource.configuration_keys == [releases.FEATURE]:
+            entries = [_Result(releases.FEATURE, str(releases.CURRENT), read_only=True, config_source=Source.DEFAULT)]
         wanted = set(resource.configuration_keys or ())
         configs = [entry for entry in entries if not wanted or entry.name in wanted]
         for entry in configs:

@@ -41,6 +41,7 @@ from tautolog.core.runtime.ports import NewerDataError, SyncFailed
 from tautolog.core.runtime.slices import Work
 from tautolog.core.runtime.timers import Action
 from tautolog.protocol.records.errors import RecordsError
+from tautolog.protocol.scram import UserScramCredentialRecord
 from tautolog.protocol.topic_partition import TopicIdPartition
 
 
@@ -59,6 +60,8 @@ class Changes:
     acls: bool = False
     deleted_users: list[str] = attrs.field(factory=list)
     """The users that have lost their last credential. A snapshot does not name them."""
+    disconnected_users: list[str] = attrs.field(factory=list)
+    """The users with a new credential that ends their connections."""
     remote: dict[TopicIdPartition, None] = attrs.field(factory=dict)
     """The partitions whose `RemoteLog` changed. After a snapshot, `partitions` has all of them instead."""
 
@@ -78,6 +81,8 @@ class Changes:
                 self.acls = True
             case RemoveUserScramCredentialRecord() if len(image.users[record.name]) == 1:
                 self.deleted_users.append(record.name)
+            case UserScramCredentialRecord(disconnects=True):
+                self.disconnected_users.append(record.name)
             case RemoveTopicRecord():
                 self.deleted.append(image.by_id[record.topic_id])
             case RegisterBrokerRecord() | UnregisterBrokerRecord() | BrokerRegistrationChangeRecord():
@@ -166,8 +171,15 @@ class Metadata:
             yield 3 * RECORD
         yield RECORD * image.partition_count
         gone = [topic for topic in self.image.topics.values() if topic.topic_id not in image.by_id]
+        changes = _everything(image, gone)
+        changes.disconnected_users = [
+            name
+            for name, credentials in image.users.items()
+            for mechanism, credential in credentials.items()
+            if credential.disconnects and credential != self.image.users.get(name, {}).get(mechanism)
+        ]
         self.image = image
-        self._reached(end_offset, _everything(image, gone))
+        self._reached(end_offset, changes)
 
     def snapshot(self) -> SnapshotValues:
         """Return the shortest list of records that gives the image. Later changes of the image do not change it."""

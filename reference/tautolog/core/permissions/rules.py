@@ -14,6 +14,7 @@ from tautolog.core.api import find_coordinator
 from tautolog.core.api.metadata import NOT_ASKED
 from tautolog.core.configs.definitions import Resource
 from tautolog.core.controller.creation import Refusal
+from tautolog.core.metadata import releases
 from tautolog.core.metadata.acls import (
     CLUSTER_NAME,
     Operation,
@@ -88,7 +89,8 @@ def _limit_operations(check: Check, kind: ResourceType, name: str, part: Any, fi
 
 def _asks_for_state(part: Any) -> bool:
     return bool(
-        part.resource_type == Resource.BROKER and part.configuration_keys in ([problems.CONFIG], [sizes.CONFIG])
+        part.resource_type == Resource.BROKER
+        and part.configuration_keys in ([problems.CONFIG], [sizes.CONFIG], [releases.FEATURE])
     )
 
 

@@ -13,7 +13,9 @@ learn the reason, but the audit log has it. After SaslHandshake version 0, the m
 
 A refused token first gets the error challenge of RFC 7628. A request that waits for records or for a group ends with its login.
 
-The listener's next sweep closes the connections of a deleted user, also if a new user has got its name meanwhile.
+The listener's next sweep closes the connections of a deleted user, also if a new user has got its name meanwhile. So it
+does after `user add --disconnect`. Otherwise a connection ends an hour after a sweep has first seen that its password is no
+longer the present one, unless it logs in again. That needs no record, because no connection outlives its broker.
 """
 
 from __future__ import annotations
@@ -48,7 +50,7 @@ from tautolog.protocol.messages.api_keys import (
 from tautolog.protocol.messages.api_versions import ApiVersionsResponse
 from tautolog.protocol.messages.sasl_authenticate import SaslAuthenticateRequest, SaslAuthenticateResponse
 from tautolog.protocol.messages.sasl_handshake import SaslHandshakeRequest, SaslHandshakeResponse
-from tautolog.protocol.scram import LoginError
+from tautolog.protocol.scram import REPLACED_PASSWORD_MS, LoginError
 
 MOST_API_VERSIONS: Final = 4
 """A client repeats ApiVersions if the broker does not know its version."""
@@ -89,11 +91,13 @@ class SaslConnection(SecureConnection):
     __slots__ = (
         "_asked",
         "_challenged",
-        "_deletion_count",
         "_exchange",
         "_expires_ms",
         "_expiry",
         "_mechanism",
+        "_password_id",
+        "_replaced_ms",
+        "_revocation_count",
         "_waiting",
         "_without_header",
     )
@@ -105,7 +109,9 @@ class SaslConnection(SecureConnection):
         self._without_header = False
         self._exchange: Exchange | None = None
         self._challenged = False
-        self._deletion_count = 0  # that of the policy when the first login began
+        self._revocation_count = 0  # that of the policy when the first login began
+        self._password_id: bytes | None = None
+        self._replaced_ms: int | None = None
         self._expires_ms: int | None = None
         self._expiry: asyncio.TimerHandle | None = None
         self._waiting: asyncio.Future[Step] | asyncio.TimerHandle | None = None
@@ -120,10 +126,17 @@ class SaslConnection(SecureConnection):
 
     def _check(self, now_ms: int) -> None:
         super()._check(now_ms)
-        if self.peer.principal != ANONYMOUS:
-            user = self.peer.principal.removeprefix("User:")
-            if self._policy.was_deleted(user, self._mechanism, self._deletion_count):
-                self.deny(LoginError("the user is deleted", user))
+        if self.peer.principal == ANONYMOUS:
+            return
+        user = self.peer.principal.removeprefix("User:")
+        if reason := self._policy.revocation(user, self._mechanism, self._revocation_count):
+            self.deny(LoginError(reason, user))
+        elif self._password_id == self._policy.password_id(user, self._mechanism) or self._password_id is None:
+            self._replaced_ms = None
+        elif self._replaced_ms is None:
+            self._replaced_ms = now_ms
+        elif now_ms - self._replaced_ms >= REPLACED_PASSWORD_MS:
+            self.deny(LoginError("the password of this connection was replaced an hour ago", user))
 
     def _share(self) -> bool:
         is_valid = self._expires_ms is None or self._listener.now().monotonic_ms < self._expires_ms
@@ -201,7 +214,7 @@ class SaslConnection(SecureConnection):
             self._answer(request, advance(self._exchange, bytes(body.auth_bytes)))
             return
         if self.peer.principal == ANONYMOUS:
-            self._deletion_count = self._policy.deletion_count
+            self._revocation_count = self._policy.revocation_count
         self._exchange = mechanism.begin(bytes(body.auth_bytes))
         if mechanism.slow:
             self._waiting = self._listener.loop.run_in_executor(_hashing(), advance, self._exchange, None)
@@ -232,6 +245,8 @@ class SaslConnection(SecureConnection):
         except LoginError as error:
             self._answer(request, error)
         else:
+            self._password_id = step.password_id
+            self._replaced_ms = None
             request.answer(SaslAuthenticateResponse(ErrorCode.NONE, None, step.last, self._set_expiry(step)))
 
     def _set_expiry(self, success: Success) -> int:

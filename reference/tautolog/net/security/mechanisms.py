@@ -6,10 +6,12 @@ answers. It returns a `Success`, or raises `LoginError`.
 
 from __future__ import annotations
 
+import hashlib
 import hmac
 import re
 import secrets
 from collections.abc import Callable, Generator, Mapping
+from functools import partial
 from typing import Final, NamedTuple, TypeAlias
 
 from tautolog.protocol import scram
@@ -25,6 +27,8 @@ class Success(NamedTuple):
     user: str
     last: bytes = b""
     expires_ms: int | None = None
+    password_id: bytes | None = None
+    """Stands for the password that the client has used. A token has none."""
 
 
 INVALID_TOKEN: Final = b'{"status":"invalid_token"}'
@@ -45,6 +49,23 @@ class Mechanism(NamedTuple):
     begin: Callable[[bytes], Exchange]
     lifetime_ms: int
     slow: bool = False
+    password_id: Callable[[str], bytes | None] = lambda _user: None
+    """Returns the `Success.password_id` that a login of a user would have now."""
+
+
+def plain_mechanism(
+    passwords: Mapping[str, str], users: Users, lifetime_ms: int, enabled: Callable[[], set[int]] = set
+) -> Mechanism:
+    """Return PLAIN. The arguments are those of `with_plain`."""
+    begin = partial(with_plain, passwords, users, enabled=enabled)
+    password_id = partial(_plain_password_id, passwords, users, enabled)
+    return Mechanism(begin, lifetime_ms, slow=not passwords, password_id=password_id)
+
+
+def scram_mechanism(mechanism: scram.Mechanism, users: Users, lifetime_ms: int) -> Mechanism:
+    """Return one kind of SCRAM."""
+    password_id = partial(_scram_password_id, mechanism, users)
+    return Mechanism(partial(with_scram, mechanism, users), lifetime_ms, password_id=password_id)
 
 
 def advance(exchange: Exchange, message: bytes | None) -> Step:
@@ -69,7 +90,12 @@ def with_scram(mechanism: scram.Mechanism, users: Users, first: bytes) -> Exchan
     """Run SCRAM."""
     nonce = secrets.token_hex(16).encode()
     user, last = yield from mechanism.server(first, lambda name: users().get(name, {}).get(mechanism.number), nonce)
-    return Success(user, last)
+    return Success(user, last, password_id=_scram_password_id(mechanism, users, user))
+
+
+def _scram_password_id(mechanism: scram.Mechanism, users: Users, user: str) -> bytes | None:
+    keys = users().get(user, {}).get(mechanism.number)
+    return None if keys is None else keys.stored_key
 
 
 def with_plain(
@@ -87,16 +113,33 @@ def with_plain(
     if acts_as not in {"", user}:
         raise LoginError("the authorization id (authzid) must be empty or the user's own name", user)
     if user in passwords:
-        expected, given = passwords[user].encode(), password.encode()
-    elif not passwords and (credentials := dict(users().get(user, {}))):  # a copy, because this runs in a thread
-        keys = credentials[min(credentials.keys() & enabled() or credentials)]
+        expected, given = _digest(passwords[user]), _digest(password)
+    elif not passwords and (keys := _keys_for_plain(users, enabled, user)):
         derived = scram.BY_NUMBER[keys.mechanism].from_password(user, password, keys.salt, keys.iterations)
         expected, given = keys.stored_key, derived.stored_key
     else:
         raise LoginError("unknown user", user)
     if not password or "\0" in password or not hmac.compare_digest(expected, given):
         raise LoginError("wrong password", user)
-    return Success(user)
+    return Success(user, password_id=expected)
+
+
+def _plain_password_id(
+    passwords: Mapping[str, str], users: Users, enabled: Callable[[], set[int]], user: str
+) -> bytes | None:
+    if passwords:
+        return _digest(passwords[user]) if user in passwords else None
+    keys = _keys_for_plain(users, enabled, user)
+    return None if keys is None else keys.stored_key
+
+
+def _keys_for_plain(users: Users, enabled: Callable[[], set[int]], user: str) -> UserScramCredentialRecord | None:
+    credentials = dict(users().get(user, {}))  # a copy, because a login runs in a thread
+    return credentials[min(credentials.keys() & enabled() or credentials)] if credentials else None
+
+
+def _digest(password: str) -> bytes:
+    return hashlib.sha256(password.encode()).digest()
 
 
 def with_token(check: Callable[[bytes], tuple[str, int]], first: bytes) -> Exchange:

@@ -26,7 +26,7 @@ from tautolog.core.runtime.node import CONTROLLERS
 from tautolog.core.runtime.problems import NOT_LOADED, SEVERITIES, OwnProblem
 from tautolog.net.security import findings, lifetimes, renewal, tls
 from tautolog.net.security.client import MECHANISMS, ClientSecurity
-from tautolog.net.security.mechanisms import Mechanism, Users, with_plain, with_scram, with_token
+from tautolog.net.security.mechanisms import Mechanism, Users, plain_mechanism, scram_mechanism, with_token
 from tautolog.net.security.names import MappingRules
 from tautolog.net.security.renewal import Views
 from tautolog.net.security.self_test import NodeRefusal, RefusedCertificateError, SelfTest
@@ -37,6 +37,7 @@ from tautolog.protocol import scram
 if TYPE_CHECKING:
     from tautolog.net.security.tokens import Tokens
 
+DELETED: Final = "the user is deleted"
 _FILES: Final = ("ssl.keystore.location", "ssl.key.location", "ssl.truststore.location")
 _OF_AUTHORIZER: Final = ("super.users", "allow.everyone.if.no.acl.found")
 _OF_SASL: Final = ("sasl.", "connections.max.reauth.ms")
@@ -56,8 +57,9 @@ class Security:
         self.say = say
         self._nodes = nodes
         self.users: Users = dict
-        self.deletion_count = 0
-        self._last_deletions: dict[str, int] = {}  # the value of `deletion_count` after each user's last deletion
+        self.revocation_count = 0
+        self._last_deletions: dict[str, int] = {}  # the value of `revocation_count` after each user's last deletion
+        self._last_disconnects: dict[str, int] = {}
         self.replicates = replicates
         self.self_test: SelfTest | None = None
         """The test for the listener for nodes. It needs the address and the ACLs of a running node."""
@@ -103,20 +105,27 @@ class Security:
                 self.say("warning", f"{text}; to allow anonymous clients, add it to allow.anonymous.listeners")
         self.refresh()
 
-    def note_deletions(self, changes: Changes) -> None:
+    def note_revocations(self, changes: Changes) -> None:
         """Subscribe this to the metadata. A user may be added again before its connections are checked."""
+        for user in changes.disconnected_users:
+            self.revocation_count += 1
+            self._last_disconnects[user] = self.revocation_count
         for user in changes.deleted_users:
-            self.deletion_count += 1
-            self._last_deletions[user] = self.deletion_count
+            self.revocation_count += 1
+            self._last_deletions[user] = self.revocation_count
         if changes.deleted_users:
             # The controller refuses this deletion, unless it has other configs or an older release.
             for name, policy in self.policies.items():
                 if not policy.needs_login and not policy.is_always_open and policy.allows_anonymous():
                     self.say("warning", f"the last user is deleted, so the listener {name} accepts anonymous clients")
 
-    def was_deleted(self, user: str, since: int) -> bool:
-        """Whether a stored user is missing, or has been deleted since `deletion_count` had this value."""
-        return user not in self.users() or self._last_deletions.get(user, 0) > since
+    def revocation(self, user: str, since: int) -> str | None:
+        """Return why the login of a stored user must end now. It began when `revocation_count` had the value `since`."""
+        if user not in self.users() or self._last_deletions.get(user, 0) > since:
+            return DELETED
+        if self._last_disconnects.get(user, 0) > since:
+            return "the password was replaced with --disconnect"
+        return None
 
     def refresh(self) -> None:
         """Use the present configs, and warn of those that are new and have no effect."""
@@ -203,6 +212,7 @@ class Policy:
         self._for_nodes = for_nodes
         self.is_always_open = for_nodes or security.config.allows_anonymous(name)
         self._tokens: Tokens | None = None
+        self._salt_of_nodes = secrets.token_bytes(16)  # a new salt at each reload would look like a new password
         self._started = False
         self._loaded = Loaded(None, None, {}, None)
         self._errors: dict[str, SettingsError] = {}
@@ -248,20 +258,25 @@ class Policy:
         return self.is_always_open or not (self._security.configured_users or self._security.users())
 
     @property
-    def deletion_count(self) -> int:
-        """The value for `since` in `was_deleted`."""
-        return self._security.deletion_count
+    def revocation_count(self) -> int:
+        """The value for `since` in `revocation`."""
+        return self._security.revocation_count
 
-    def was_deleted(self, user: str, mechanism: str, since: int) -> bool:
-        """Whether the user of a SASL login has been deleted since that began. A changed password does not count.
+    def revocation(self, user: str, mechanism: str, since: int) -> str | None:
+        """Return why a SASL login must end now: its user was deleted or disconnected since it began.
 
         A node or the owner of a token may have the name of a stored user, but does not depend on that user.
         """
         if self._for_nodes or mechanism == OAUTHBEARER:
-            return False
+            return None
         if mechanism == PLAIN and self._listed_users:
-            return user not in self._listed_users
-        return self._security.was_deleted(user, since)
+            return None if user in self._listed_users else DELETED
+        return self._security.revocation(user, since)
+
+    def password_id(self, user: str, mechanism: str) -> bytes | None:
+        """Return the `Success.password_id` that a new login would have, or None if it would fail."""
+        offered = self._loaded.mechanisms.get(mechanism)
+        return None if offered is None else offered.password_id(user)
 
     def ignores_client_auth(self, config: BrokerConfig) -> bool:
         """KIP-684: `ssl.client.auth` without the prefix applies only to listeners without SASL."""
@@ -392,7 +407,8 @@ class Policy:
         if self._for_nodes:
             client = self._client(views)
             if client.mechanism is not None:
-                mechanisms[client.mechanism] = _mechanism_of_nodes(client.mechanism, client, views[client.mechanism])
+                name = client.mechanism
+                mechanisms[name] = _mechanism_of_nodes(name, client, views[name], self._salt_of_nodes)
         elif self.protocol.sasl:
             names = settings.get("sasl.enabled.mechanisms", "").upper().replace(" ", "").split(",")
             mechanisms = {name: self._mechanism(name, views) for name in names}
@@ -410,10 +426,8 @@ class Policy:
             self._tokens = self._tokens or self._read_key_set()
             return Mechanism(partial(with_token, self._tokens.check), lifetime_ms)
         if name == PLAIN:
-            passwords = _passwords(settings)
-            begin = partial(with_plain, passwords, users, enabled=security.scram_mechanisms)
-            return Mechanism(begin, lifetime_ms, slow=not passwords)
-        return Mechanism(partial(with_scram, scram.BY_NAME[name], users), lifetime_ms)
+            return plain_mechanism(_passwords(settings), users, lifetime_ms, security.scram_mechanisms)
+        return scram_mechanism(scram.BY_NAME[name], users, lifetime_ms)
 
     def _read_key_set(self) -> Tokens:
         if self._started:  # a running broker must not wait for the network
@@ -434,17 +448,17 @@ class Policy:
         return ClientSecurity({**settings, "security.protocol": self.protocol.name, "sasl.mechanism": name})
 
 
-def _mechanism_of_nodes(name: str, own: ClientSecurity, settings: Settings) -> Mechanism:
+def _mechanism_of_nodes(name: str, own: ClientSecurity, settings: Settings, salt: bytes) -> Mechanism:
     """Nodes log in before they have the metadata log, so their users come from the configs. Their logins do not expire."""
     passwords = {own.user: own.password} | _passwords(settings)
     if name == PLAIN:
-        return Mechanism(partial(with_plain, passwords, dict), 0)
+        return plain_mechanism(passwords, dict, 0)
     chosen = scram.BY_NAME[name]
     users = {
-        user: {chosen.number: chosen.from_password(user, password, secrets.token_bytes(16))}
+        user: {chosen.number: chosen.from_password(user, password, salt + user.encode())}
         for user, password in passwords.items()
     }
-    return Mechanism(partial(with_scram, chosen, lambda: users), 0)
+    return scram_mechanism(chosen, lambda: users, 0)
 
 
 def protocol_of(config: BrokerConfig, listener: str, *, for_nodes: bool = False) -> SecurityProtocol:

@@ -1,4 +1,4 @@
-"""A deleted user loses its connections and its permissions, and nobody else loses or gains any."""
+"""A deleted or disconnected user loses its connections. A deleted one also loses its permissions, and no one else does."""
 
 import json
 from contextlib import ExitStack
@@ -11,6 +11,7 @@ from support.served import wait_for
 from support.wire.logins import LoginClient, alter_users, upsertion
 from support.wire.secured import PASSWORD, Secured
 from tautolog.core.configs.definitions import STANDARD_AUTHORIZER
+from tautolog.core.metadata import releases
 from tautolog.protocol.errors import ErrorCode
 
 SETTINGS = {
@@ -69,6 +70,25 @@ def test_each_broker_closes_them_and_a_forgotten_authorizer_locks_no_node_out(tm
         assert [client.log_in("shop", PASSWORD, "SCRAM-SHA-512").error_code for client in clients] == [0, 0, 0]
         run(served.bootstrap, "user delete shop")
         wait_for(lambda: not any(client.is_served() for client in clients))
+
+
+def test_each_broker_closes_the_connections_of_a_user_that_is_disconnected(tmp_path, monkeypatch):
+    with Served(tmp_path, SETTINGS, brokers=3) as served, ExitStack() as stack:
+        assert "does not exist" in run(served.bootstrap, "user add shop --disconnect", 1)
+        run(served.bootstrap, "user add shop")
+        run(served.bootstrap, "acl add shop --operation alter --cluster")
+        ports = [int(address.rpartition(":")[2]) for address in served.bootstrap.split(",")]
+        clients = [stack.enter_context(LoginClient(port)) for port in ports]
+        assert [client.log_in("shop", PASSWORD, "SCRAM-SHA-512").error_code for client in clients] == [0, 0, 0]
+        assert "end in an hour" in run(served.bootstrap, "user add shop", user="shop")
+        with monkeypatch.context() as patch:
+            patch.setattr(releases, "FEATURE", "unknown.to.the.brokers")
+            assert "can stay" in run(served.bootstrap, "user add shop")
+            assert "nothing has changed" in run(served.bootstrap, "user add shop --disconnect", 1)
+        assert all(client.is_served() for client in clients)
+        assert "within seconds" in run(served.bootstrap, "user add shop --disconnect")
+        wait_for(lambda: not any(client.is_served() for client in clients))
+        run(served.bootstrap, "user list", user="shop")
 
 
 @pytest.mark.parametrize("is_open", [False, True])
