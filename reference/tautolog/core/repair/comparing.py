@@ -43,7 +43,7 @@ from tautolog.core.partition.replicas import Replicas
 from tautolog.core.quorum import notes
 from tautolog.core.repair.copies import MOST_BYTES, Copy, NoCopy, Repairing, RepairSource
 from tautolog.core.repair.differences import finding_difference
-from tautolog.core.repair.lone_records import LoneRecords, Piece
+from tautolog.core.repair.lone_records import LoneRecords, PairedPiece
 from tautolog.core.runtime.node import CONTROLLERS
 from tautolog.core.runtime.ports import StorageError
 from tautolog.core.runtime.problems import OwnProblem, named
@@ -359,7 +359,7 @@ class Comparisons:
             self._doubts[partition] = _Doubt(comparison.log, partition.leader, offsets, why)
         comparison.has_doubt = True
 
-    def _comparing(self, comparison: _Comparison, offset: int, max_bytes: int) -> Repairing[tuple[Piece, int]]:
+    def _comparing(self, comparison: _Comparison, offset: int, max_bytes: int) -> Repairing[tuple[PairedPiece, int]]:
         """`_reading`, but raise `_DifferenceError` if the batches differ."""
         piece, cleaned_to = yield from self._reading(comparison, offset, max_bytes)
         own = [(copy.batch, copy.data) for copy in piece.own]
@@ -369,12 +369,12 @@ class Comparisons:
             raise _DifferenceError(difference)
         return piece, cleaned_to
 
-    def _reading(self, comparison: _Comparison, offset: int, max_bytes: int) -> Repairing[tuple[Piece, int]]:
+    def _reading(self, comparison: _Comparison, offset: int, max_bytes: int) -> Repairing[tuple[PairedPiece, int]]:
         """Return the next batches of both logs from `offset` on, and an offset that no cleaner has passed."""
         partition, log = comparison.partition, comparison.log
         offset = max(offset, log.start_offset)
         if offset >= log.end_offset:
-            return Piece([], [], range(offset, MAX_OFFSET)), log.end_offset
+            return PairedPiece([], [], range(offset, MAX_OFFSET)), log.end_offset
         source = self._leader_of(partition)
         last_epoch, end_offset = log.local.last_epoch, log.end_offset
         copies = yield from source.fetching(offset, max_bytes, last_epoch)
@@ -393,9 +393,9 @@ class Comparisons:
         cleaned_to = max(source.last.high_watermark, shared.end_offset, log.end_offset)
         yield check_cost(len(data)) + len(own)
         if not own or not copies:
-            return Piece([], [], range(offset, MAX_OFFSET)), cleaned_to
+            return PairedPiece([], [], range(offset, MAX_OFFSET)), cleaned_to
         end_offset = min(own[-1].batch.next_offset, copies[-1].batch.next_offset)
-        return Piece(own, copies, range(offset, end_offset)), cleaned_to
+        return PairedPiece(own, copies, range(offset, end_offset)), cleaned_to
 
     def _leader_of(self, partition: Partition) -> RepairSource:
         leader = self._metadata.image.brokers.get(partition.leader)

@@ -30,7 +30,7 @@ MAX_KEYS: Final = 200_000
 """With so many keys, the second pass begins early, and the first one continues after it."""
 
 
-class Piece(NamedTuple):
+class PairedPiece(NamedTuple):
     """The batches of a follower and of its leader. Both lists are complete for `offsets`."""
 
     own: Sequence[Copy]
@@ -77,7 +77,7 @@ class LoneRecords:
         """Whether it is time for `explaining`."""
         return len(self.by_key) >= MAX_KEYS
 
-    def collecting(self, piece: Piece) -> Steps[None]:
+    def collecting(self, piece: PairedPiece) -> Steps[None]:
         """Note the lone records of a piece whose batches show no difference (`differences.py`)."""
         for is_own, copies, others in piece.sides():
             counterparts = {other.batch.base_offset: other for other in others}
@@ -108,7 +108,7 @@ class LoneRecords:
         self.first_offset = min(self.first_offset, copy.batch.base_offset)
         self.has_tombstones |= record.value is None
 
-    def explaining(self, piece: Piece) -> Steps[None]:
+    def explaining(self, piece: PairedPiece) -> Steps[None]:
         """Drop each lone record whose key has a later record in this piece. The pieces must come in order."""
         for is_own, copies, _ in piece.sides():
             for copy in copies:

@@ -5,7 +5,7 @@ from hypothesis import strategies as st
 
 from tautolog.common.steps import finish
 from tautolog.core.repair.copies import Copy
-from tautolog.core.repair.lone_records import LoneRecords, Piece
+from tautolog.core.repair.lone_records import LoneRecords, PairedPiece
 from tautolog.protocol.records.batch import HEADER_SIZE, parse
 from tautolog.protocol.records.record import build
 
@@ -30,7 +30,7 @@ def test_unexplained_record_means_another_last_value(drawn):
                 log.append(copy_of(offset, key, value))
                 tables[side][key] = value
     lone = LoneRecords()
-    piece = Piece(logs["own"], logs["leader"], range(len(drawn)))
+    piece = PairedPiece(logs["own"], logs["leader"], range(len(drawn)))
     finish(lone.collecting(piece))
     finish(lone.explaining(piece))
     differing = [key for key in (b"a", b"b") if tables["own"].get(key) != tables["leader"].get(key)]
@@ -43,5 +43,5 @@ def test_lone_records_that_have_no_key_or_cannot_be_read_are_noted():
         data=memoryview(bytes(readable.data[:HEADER_SIZE]).ljust(readable.batch.size, b"\xff"))
     )
     lone = LoneRecords()
-    finish(lone.collecting(Piece([copy_of(0, None, b"1")], [unreadable], range(2))))
+    finish(lone.collecting(PairedPiece([copy_of(0, None, b"1")], [unreadable], range(2))))
     assert (lone.keyless_offset, lone.unreadable_offset) == (0, 1)
