@@ -154,7 +154,8 @@ OTHERS: dict[str, list[Other]] = {
         ),
         Other(
             "The clocks of all brokers jump ahead, or the brokers start after more than an hour",
-            "expiry continues after `clock.settle.ms`, which is 0 in a simulated test",
+            "expiry continues after `clock.settle.ms`, which is 0 in a simulated test; a jump of over three days "
+            "counts only when [an operator confirms it](full-and-stalled-disks.md#clocks)",
             "expiry continues immediately",
             Why.LOSS,
         ),

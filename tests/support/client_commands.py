@@ -14,6 +14,7 @@ CLIENT_COMMANDS = {
     "dead-letters list {name}": 0,
     "keys list {name}-2": 1,  # the group has no worker
     "cluster": 0,
+    "cluster confirm-date 2000-01-01": 1,  # the broker has another date
     "transaction list": 0,
     "tenant list": 1,  # the broker has no authorizer
     "top --interval 100ms --json": 0,

@@ -14,7 +14,7 @@ from collections.abc import Iterator
 from functools import partial
 from typing import Final, cast
 
-from tautolog.core import identity
+from tautolog.core import identity, unconfirmed_date
 from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.identity import NodeIdentity
 from tautolog.core.last_time import LastTime
@@ -25,11 +25,12 @@ from tautolog.core.quorum import given_up, splits
 from tautolog.core.quorum.quorum import Quorum
 from tautolog.core.runtime import clock
 from tautolog.core.runtime.control import COMPARISONS
+from tautolog.core.runtime.jumps import Jump
 from tautolog.core.runtime.node import CONTROLLERS, Address, Answer, Durable, FailureKind, Outcome
 from tautolog.core.runtime.problems import FILE_MISSING, OF_CERTIFICATES, RELAYED, SEVERITIES, SPLIT, OwnProblem
 from tautolog.core.runtime.protections import Protection
 from tautolog.protocol.messages import api_keys
-from tautolog.protocol.messages.compare_nodes import CompareNodesRequest, CompareNodesResponse, NodeProblem
+from tautolog.protocol.messages.compare_nodes import ClockJump, CompareNodesRequest, CompareNodesResponse, NodeProblem
 
 COMPARE: Final = api_keys.COMPARE_NODES, (0, 0)
 TIMEOUT_MS: Final = 2000
@@ -89,6 +90,7 @@ class Peers:
         """The registered brokers that answer. Only the broker with the lowest id passes on the problems in `_relayed`."""
         self._logged: set[str] = set()
         runtime.problems.watch(runtime.clock.problems)
+        runtime.problems.watch(partial(unconfirmed_date.problems, runtime.clock, config))
         runtime.problems.watch(self._problems)
 
     def start(self) -> None:
@@ -101,7 +103,7 @@ class Peers:
             runtime.now,
             max_difference_ms=max_difference_ms,
             settle_ms=config.get_int(clock.SETTLE),
-            last_ms=self._last_time.load(),
+            history=self._last_time.load(),
         )
         self._round()
 
@@ -119,7 +121,7 @@ class Peers:
         for address in self._namesakes():
             self._ask(address)
         self._found = {at: found for at, found in self._found.items() if found[0] > runtime.now.monotonic_ms}
-        runtime.clock.settle()
+        runtime.clock.settle(self._config.get_int(clock.CONFIRMED))
         self._last_time.update()
         self._conclude()
 
@@ -203,6 +205,8 @@ class Peers:
             [NodeProblem(one.kind, one.text, one.advice) for one in own if one.kind in _RELAYED],
             list(quorum.voters.lost),
             releases.CURRENT,
+            runtime.clock.history.since_ms,
+            [ClockJump(*jump) for jump in runtime.clock.jumps],
         )
 
     def _where(self, address: Address, source_host: str) -> str:
@@ -249,7 +253,9 @@ class Peers:
             ]
             if runtime.now.monotonic_ms - asked_ms <= TIMEOUT_MS:
                 self._compared = True
-                runtime.clock.compare(other.node_id, other.wall_ms, steady=other.clock_is_steady)
+                jumps = tuple(Jump(jump.end_ms, jump.length_ms) for jump in other.clock_jumps)
+                history = clock.ClockHistory(other.clock_since_ms, other.wall_ms, jumps)
+                runtime.clock.compare(other.node_id, history, steady=other.clock_is_steady)
 
     def _note_too_old(self, address: Address) -> None:
         self._note(address, releases.problem(f"the node {identity.at(address)}"))
@@ -287,6 +293,7 @@ class Peers:
         runtime = self._runtime
         found = [problem for _, problem in self._found.values()]
         problems = [*runtime.clock.problems(), *self._identity.problems(), *found]
+        problems += unconfirmed_date.problems(runtime.clock, self._config)
         # Older metadata may have a shorter retention than the one that the users have set since.
         runtime.clock.held = any(problem.kind in {"metadata-conflict", SPLIT} for problem in problems)
         for problem in problems:

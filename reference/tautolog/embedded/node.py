@@ -13,6 +13,7 @@ import attrs
 from tautolog.core.broker import Broker
 from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.quorum.records import Voter, VoterEndpoint
+from tautolog.core.runtime.clock import CONFIRMED, EACH_DATE
 from tautolog.core.runtime.node import CONTROLLERS, ITSELF, Answer, Call, Failure, FailureKind, Outcome, Peer, Request
 from tautolog.core.runtime.ports import StorageError, SyncFailed
 from tautolog.core.runtime.protections import Protection
@@ -116,7 +117,7 @@ class Node:
             voters=[Voter(one, bytes(16), [VoterEndpoint(CONTROLLERS, host_of(one), NODE_PORT)]) for one in voters],
             syncs_always=self._fsync is Fsync.ALWAYS,
             syncs_at_intervals=self._fsync is Fsync.INTERVAL,
-            settings=settings,
+            settings={CONFIRMED: str(EACH_DATE)} | settings,  # a test that skips days wants to see things expire
             without=frozenset(map(Protection, [without] if isinstance(without, str) else without)),
         )
 

@@ -148,7 +148,7 @@ def test_checks_of_logs_stay_on_after_damage(monkeypatch, focus):
     """After the damage, retention deletes records that are not old."""
     retaining = Retention.retaining
 
-    def too_early(retention, now, _expiry_ms, **options):
+    def too_early(retention, now, _expiry, **options):
         log = retention._local
         if log.storage.losses.ever(Cause.WRONG_READ):
             log.config, config = log.config._replace(retention_ms=0), log.config

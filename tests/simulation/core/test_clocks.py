@@ -1,4 +1,7 @@
-"""One wrong clock deletes nothing, and right clocks still let everything expire."""
+"""One wrong clock deletes nothing, and right clocks still let everything expire.
+
+`test_unconfirmed_dates.py` has the jumps of over three days that last.
+"""
 
 import pytest
 
@@ -20,6 +23,7 @@ OFTEN = {
     "transaction.state.log.num.partitions": "1",
     "clock.settle.ms": "20000",
 }
+ONE_DAY = {"retention.ms": str(DAY_MS)}
 
 
 def step(by_ms, *processes):
@@ -133,9 +137,9 @@ def test_followers_of_an_idle_partition_delete_the_files_that_the_leader_has_del
 @pytest.mark.parametrize("count", [1, 3])
 def test_jump_of_all_clocks_counts_when_it_has_lasted(count):
     """The nodes may share one machine, which may have slept."""
-    with Lab(count, OFTEN | {"clock.settle.ms": "16000"}) as lab:
+    with Lab(count, OFTEN | {"clock.settle.ms": "16000"}, ONE_DAY) as lab:
         lab.write(5)
-        step(MONTH_MS, *lab.brokers)
+        step(2 * DAY_MS, *lab.brokers)
         lab.run(15_000)
         assert (lab.starts(), kinds(lab.leader)) == ([0] * count, {"clock-unconfirmed"})
         assert lab.until(lambda: lab.starts() == [5] * count and lab.is_healthy(), 8000)
@@ -153,9 +157,9 @@ def restart_after(lab, gap_ms, *processes):
 
 @pytest.mark.parametrize("count", [1, 3])
 def test_start_after_a_long_gap_counts_when_it_has_lasted(count):
-    with Lab(count, OFTEN | {"clock.settle.ms": "30000"}) as lab:
+    with Lab(count, OFTEN | {"clock.settle.ms": "30000"}, ONE_DAY) as lab:
         lab.write(5)
-        restart_after(lab, MONTH_MS, *lab.brokers)
+        restart_after(lab, 2 * DAY_MS, *lab.brokers)
         lab.run(5000)
         assert (lab.starts(), kinds(lab.leader)) == ([0] * count, {"clock-unconfirmed"})
         assert lab.said(lab.leader, "ahead of its last known activity")

@@ -11,6 +11,7 @@ from tautolog.core.metadata.names import OFFSETS_TOPIC
 from tautolog.core.remote import policy
 from tautolog.core.remote.segments import RemoteLog
 from tautolog.core.runtime.disk_reads import MOST_READS
+from tautolog.core.runtime.jumps import Expiry
 from tautolog.core.runtime.node import METADATA_FOLDER, Peer, Request
 from tautolog.core.share.in_flight import AcknowledgeType
 from tautolog.net.disk import cold_reads
@@ -310,7 +311,7 @@ def test_retention_that_is_raised_during_a_read_counts(retention_ms, kept_from):
         lab.produce(*pairs(b"a"), timestamp=1)
         log = lab.log()
         log.local.config = log.config._replace(retention_ms=1)
-        steps = policy.retained_from(log, RemoteLog(), wall_ms=1000)
+        steps = policy.retained_from(log, RemoteLog(), Expiry(1000))
         next(steps)
         log.local.config = log.config._replace(retention_ms=retention_ms)
         assert finish(steps) == kept_from

@@ -61,6 +61,15 @@ def test_example_finds_a_loss(monkeypatch):
         cluster.teardown()
 
 
+def test_records_expire_without_a_confirmation_if_the_clock_skips_days():
+    alone = Alone(settings={"clock.settle.ms": "1000", "log.retention.check.interval.ms": "1000"})
+    assert alone.ask(alone.node.produce("t", b"pears")).value == 0
+    alone.node.kill()
+    alone.clock.run(8 * 86_400_000)
+    alone.start()
+    assert not alone.ask(alone.node.fetch("t")).value
+
+
 def test_record_is_acknowledged_after_its_sync_and_survives_a_power_cut():
     alone = Alone()
     response = alone.node.produce("t", b"pears")

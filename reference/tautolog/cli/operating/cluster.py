@@ -15,6 +15,7 @@ import click
 from tautolog.cli import printing
 from tautolog.cli.operating.adopt_store import adopt_store
 from tautolog.cli.operating.broker_configs import config
+from tautolog.cli.operating.confirm_date import confirm_date
 from tautolog.cli.operating.give_up import give_up
 from tautolog.cli.operating.health import health, ok_to_stop
 from tautolog.cli.operating.members import remove, voters
@@ -51,6 +52,7 @@ PARTITIONS: Final = ("topic", "partition", "leader", "replicas", "in sync", "lag
         config,
         set_aside,
         adopt_store,
+        confirm_date,
     ],
     subcommand_metavar="[COMMAND [ARGS]...]",
 )

@@ -19,6 +19,7 @@ from tautolog.core.metadata import displaced
 _UNLISTED: Final = (
     *RATES,
     min_insync.AUTO,
+    "clock.confirmed.ms",
     "log.damage.discard",
     "log.removals.paused",
     "old.single.replicas.confirmed",

@@ -24,10 +24,23 @@ class Forbidden(Failed):
 
 def read(link: Link, running: Collection[int]) -> QuorumStanding:
     """Ask the active controller. `running` are the brokers that serve clients. Raises `Failed`, or `Unsupported` without KRaft."""
+    return of_answer(_described(link), running)
+
+
+def controller_time_ms(link: Link) -> int:
+    """The time of day of the active controller, which names it as the time of its own last fetch."""
+    data = _described(link).topics[0].partitions[0]
+    for voter in (*data.current_voters, *data.observers):
+        if voter.replica_id == data.leader_id and voter.last_fetch_timestamp >= 0:
+            return voter.last_fetch_timestamp
+    raise Unanswered(f"the controller of {link.cluster} does not tell its time; see tautolog cluster health")
+
+
+def _described(link: Link) -> messages.DescribeQuorumResponse:
     topic = messages.DescribeQuorumRequestTopicData(METADATA_TOPIC, [messages.DescribeQuorumRequestPartitionData(0)])
     answer = link.ask(link.to_controller(), DESCRIBE_QUORUM, messages.DescribeQuorumRequest([topic]))
     if answer.error_code == ErrorCode.CLUSTER_AUTHORIZATION_FAILED:
         raise Forbidden(link.cluster.refusal("the description of the quorum", answer.error_code, None))
     if answer.error_code or answer.topics[0].partitions[0].error_code:
         raise Unanswered(f"{link.cluster} has no active controller; see tautolog cluster health")
-    return of_answer(answer, running)
+    return answer

@@ -29,6 +29,7 @@ from tautolog.core.metadata import displaced, names, releases
 from tautolog.core.remote import sizes
 from tautolog.core.repair import repairs, scrubber
 from tautolog.core.runtime import problems
+from tautolog.core.runtime.clock import CONFIRMED
 from tautolog.core.runtime.node import Peer, Request
 from tautolog.core.runtime.slices import Work
 from tautolog.core.runtime.store_calls import URL
@@ -47,6 +48,7 @@ _Result = DescribeConfigsResourceResult
 _OWN = (
     few_copies.CONFIRMED,
     PAUSED,
+    CONFIRMED,
     repairs.DISCARD,
     scrubber.RATE,
     scrubber.INTERVAL,

@@ -424,6 +424,7 @@ auto.replica.rebalance.max.moves|works|int|4|1..1000|cluster|internal
 ssl.key.location|works|string|~||broker|internal
 clock.max.difference.ms|works|long|30000|1000..|static|internal
 clock.settle.ms|works|long|300000|0..|static|internal
+clock.confirmed.ms|works|long|0|-1..|cluster|internal
 controller.former.addresses|works|list|||static|internal
 log.dirs.refuse.empty|works|boolean|false||static|internal
 log.damage.discard|works|list|||cluster|internal

@@ -29,6 +29,8 @@ from tautolog.core.groups.share.group import ShareGroup
 from tautolog.core.groups.table import Groups
 from tautolog.core.metadata.image import Topic
 from tautolog.core.metadata.publisher import Metadata
+from tautolog.core.runtime.clock import Check
+from tautolog.core.runtime.jumps import Expiry
 from tautolog.core.runtime.protections import Protection
 from tautolog.core.runtime.reloading import Part
 from tautolog.core.runtime.runtime import Runtime
@@ -470,11 +472,11 @@ class Offsets:
 
     def _overdue(self, group: Group, positions: list[TopicPartition], since_ms: int | None) -> list[TopicPartition]:
         retention_ms = self._config.get_int("offsets.retention.minutes") * 60_000
-        now_ms = self._runtime.clock.expiry_ms
+        expiry = self._runtime.clock.expiry(Check.OFFSETS)
         return [
             (topic, partition)
             for topic, partition in positions
-            if now_ms >= _end_of(group.offsets[topic][partition], since_ms, retention_ms)
+            if _has_expired(group.offsets[topic][partition], expiry, since_ms, retention_ms)
             and OffsetKey(group.group_id, topic, partition) not in self.open
         ]
 
@@ -486,7 +488,8 @@ class Offsets:
         return max(self._runtime.limits.offset_key_bytes // (len(group_id) + 64), 1)
 
 
-def _end_of(committed: CommittedOffset, since_ms: int | None, retention_ms: int) -> int:
+def _has_expired(committed: CommittedOffset, expiry: Expiry, since_ms: int | None, retention_ms: int) -> bool:
     if committed.expires_ms is not None:
-        return committed.expires_ms
-    return (committed.timestamp_ms if since_ms is None else max(since_ms, committed.timestamp_ms)) + retention_ms
+        return expiry.reaches(committed.timestamp_ms, committed.expires_ms - committed.timestamp_ms)
+    unused_ms = committed.timestamp_ms if since_ms is None else max(since_ms, committed.timestamp_ms)
+    return expiry.reaches(unused_ms, retention_ms)

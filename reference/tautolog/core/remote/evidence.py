@@ -26,6 +26,7 @@ from tautolog.core.remote.claim_view import ClaimView
 from tautolog.core.remote.port import ObjectStore
 from tautolog.core.remote.segments import RemoteSegment
 from tautolog.core.remote.tasks import LONGEST_BACKOFF_MS, Task, longer
+from tautolog.core.runtime.jumps import Expiry
 from tautolog.core.runtime.problems import OwnProblem, deletion, named
 from tautolog.core.runtime.protections import Protection
 from tautolog.core.runtime.runtime import Runtime
@@ -40,14 +41,15 @@ VALID_MS: Final = 10_000
 
 def unwanted_below(log: Log, below: int, expiry_ms: int) -> Steps[int]:
     """Return the end of the segments below an offset that the local retention does not keep. Raises `StorageError`."""
+    expiry = Expiry(expiry_ms)  # each jump of the date counts, because the store has a copy
 
     def count(retention_ms: int) -> int:
         config = log.config.local._replace(retention_ms=retention_ms)
-        return count_expired(log.segments, config, expiry_ms, log.start_offset, log.end_offset, below)
+        return count_expired(log.segments, config, expiry, log.start_offset, log.end_offset, below)
 
     yield len(log.segments) * ENTRY
     yield from restarting(
-        lambda: loading_candidates(log.segments, log.config.local, expiry_ms, count(-1)), lambda: log.version
+        lambda: loading_candidates(log.segments, log.config.local, expiry, count(-1)), lambda: log.version
     )
     expired = count(log.config.local.retention_ms)
     return log.integrity.end_of(log.segments[expired - 1]) if expired else -1

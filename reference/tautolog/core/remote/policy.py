@@ -25,6 +25,7 @@ from tautolog.core.log.segments.segment import Segment
 from tautolog.core.remote.backpressure import Unsent
 from tautolog.core.remote.segments import RemoteLog
 from tautolog.core.runtime.disk_reads import awaiting_disk
+from tautolog.core.runtime.jumps import Expiry
 from tautolog.core.runtime.slices import Work
 
 _BASE_OFFSET: Final = attrgetter("base_offset")
@@ -131,17 +132,17 @@ def only_local_bytes(log: Log, remote: RemoteLog) -> int:
     return size
 
 
-def retained_from(log: Log, remote: RemoteLog, wall_ms: int) -> Steps[int]:
+def retained_from(log: Log, remote: RemoteLog, expiry: Expiry) -> Steps[int]:
     """Return the first offset that `retention.ms` and `retention.bytes` keep, of the remote and the local records together."""
     # The disk may take seconds, and an operator may raise the retention meanwhile.
-    return restarting(partial(_retained_from, log, remote, wall_ms), lambda: log.config)
+    return restarting(partial(_retained_from, log, remote, expiry), lambda: log.config)
 
 
-def _retained_from(log: Log, remote: RemoteLog, wall_ms: int) -> Steps[int]:
+def _retained_from(log: Log, remote: RemoteLog, expiry: Expiry) -> Steps[int]:
     config = log.config
     if not config.deletes:
         return remote.start_offset
-    count = yield from awaiting_disk(log.local.storage, partial(_count_remote, log, remote, config, wall_ms))
+    count = yield from awaiting_disk(log.local.storage, partial(_count_remote, log, remote, config, expiry))
     if count < len(remote.segments):
         offset = remote.segments[count].base_offset
         yield ENTRY * (count + len(log.segments))
@@ -149,10 +150,10 @@ def _retained_from(log: Log, remote: RemoteLog, wall_ms: int) -> Steps[int]:
     end_offset = remote.end_offset
 
     def expired(limits: LogConfig) -> int:
-        return count_expired(log.segments, limits, wall_ms, log.start_offset, log.end_offset, log.high_watermark)
+        return count_expired(log.segments, limits, expiry, log.start_offset, log.end_offset, log.high_watermark)
 
     def loading() -> Work:
-        return loading_candidates(log.segments, config, wall_ms, expired(config._replace(retention_ms=-1)))
+        return loading_candidates(log.segments, config, expiry, expired(config._replace(retention_ms=-1)))
 
     yield from restarting(loading, lambda: log.version)
     count = expired(config)
@@ -163,7 +164,7 @@ def _base_of(segments: Sequence[Segment], place: int, end_offset: int) -> int:
     return segments[place].base_offset if place < len(segments) else end_offset
 
 
-def _count_remote(log: Log, remote: RemoteLog, config: LogConfig, wall_ms: int) -> int:
+def _count_remote(log: Log, remote: RemoteLog, config: LogConfig, expiry: Expiry) -> int:
     segments, count = remote.segments, 0
     if config.retention_bytes >= 0:
         excess = remote.size_bytes + only_local_bytes(log, remote) - config.retention_bytes
@@ -171,6 +172,6 @@ def _count_remote(log: Log, remote: RemoteLog, config: LogConfig, wall_ms: int) 
             excess -= segments[count].size_bytes
             count += 1
     if config.retention_ms >= 0:
-        while count < len(segments) and wall_ms - segments[count].newest_ms > config.retention_ms:
+        while count < len(segments) and expiry.exceeds(segments[count].newest_ms, config.retention_ms):
             count += 1
     return count

@@ -26,6 +26,7 @@ from tautolog.core.remote.port import ObjectStore
 from tautolog.core.remote.rate import RateLimit
 from tautolog.core.remote.segments import EpochStart, RemoteSegment
 from tautolog.core.remote.tasks import Task
+from tautolog.core.runtime.clock import Check
 from tautolog.core.runtime.ports import StorageError
 from tautolog.core.runtime.runtime import Runtime
 from tautolog.core.runtime.slices import Work
@@ -199,7 +200,8 @@ class Upload:
     def _encoding_producers(self, end_offset: int) -> Steps[bytes]:
         producers = self._producers
         producers.forget_before(end_offset)  # the index has the aborted transactions
-        yield from producers.expiring(self._copies.runtime.clock.expiry_ms, self._log.config.producer_id_expiration_ms)
+        expiry = self._copies.runtime.clock.expiry(Check.LOGS)
+        yield from producers.expiring(expiry, self._log.config.producer_id_expiration_ms)
         yield from producers.encoding()
         return producers.encode()
 

@@ -8,7 +8,14 @@ A clock that is a month ahead for three seconds makes each record, offset and to
 * this node has just started, and has not yet compared its clock with that of another node.
 
 The last three doubts end after `clock.settle.ms`, because a laptop that has slept and a node without peers have a right
-clock, too.
+clock, too. But a node remembers each jump of over three days, and leaves it out of all ages (`jumps.py`), until
+
+* the clock is set back again,
+* an operator confirms the date (`CONFIRMED`), or
+* another node with the same time had watched its own clock for days, and knows no jump of its own in that period.
+
+So nodes that share a machine do not confirm each other. A node that is newer than a jump cannot judge it, and adopts it
+from the others. With `clock.settle.ms=0`, a node believes each jump at once.
 
 A clock that is behind deletes later: what it stamps looks old to the next leader. So such a node uses the time of the others (`read`). A
 clock that is ahead is never set back, because it may be the only one that has noticed a sleep, and a late stamp only delays an expiry.
@@ -21,21 +28,25 @@ Share groups need no such doubt, because they use only the monotonic clock.
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterator
-from enum import Enum
+from enum import Enum, auto
+from functools import partial
 from typing import Final, NamedTuple
 
+from tautolog.core.runtime.jumps import BEFORE_ALL_MS, LONG_JUMP_MS, Expiry, Jump, Jumps, after_step_back, bounded
 from tautolog.core.runtime.ports import Instant
 from tautolog.core.runtime.problems import OwnProblem
 
 MAX_DIFFERENCE: Final = "clock.max.difference.ms"
 SETTLE: Final = "clock.settle.ms"
+CONFIRMED: Final = "clock.confirmed.ms"
+"""The cluster's time of day when an operator last confirmed its date."""
+EACH_DATE: Final = -1
+"""With this value of `CONFIRMED`, a jump needs no confirmation."""
 QUIET_START_MS: Final = 10_000
 """For this time after the start, a missing comparison of the clocks is not reported as a problem."""
 LONG_GAP_MS: Final = 3_600_000
 """A start that comes this much later than the last known time counts as a jump. A wrong time zone is at least as far
 off, and a usual restart is much shorter."""
-BEFORE_ALL_MS: Final = -(2**63)
-"""A time of day at which nothing has expired."""
 
 
 class Doubt(Enum):
@@ -46,10 +57,31 @@ class Doubt(Enum):
     NOT_COMPARED = "not compared"
 
 
+class Check(Enum):
+    """A periodic check that removes what has expired."""
+
+    LOGS = auto()
+    OFFSETS = auto()
+    TRANSACTIONAL_IDS = auto()
+
+
+class ClockHistory(NamedTuple):
+    """A node has watched its clock from `since_ms` to `last_ms`, and has these unconfirmed jumps."""
+
+    since_ms: int
+    last_ms: int
+    jumps: Jumps = ()
+
+    def confirms(self, jump: Jump) -> bool:
+        """Whether this node has seen the time pass that another node has skipped."""
+        return _has_watched(self.since_ms, jump) and all(own.end_ms <= jump.start_ms for own in self.jumps)
+
+
 class _Other(NamedTuple):
     offset_ms: int
     steady: bool
     heard_ms: int
+    history: ClockHistory
 
 
 class Clock:
@@ -62,6 +94,13 @@ class Clock:
         self._max_difference_ms, self._settle_ms = 2**65, 0
         self._own = Instant(0, 0)
         self._started_ms = self._steady_offset_ms = 0
+        self._steady_ms = 0
+        """The monotonic time at which `_steady_offset_ms` was last seen."""
+        self._since_ms = 0
+        self._long_jumps: Jumps = ()
+        self._confirmed_ms = BEFORE_ALL_MS
+        self._holds: dict[Check, tuple[int, int]] = {}
+        """When each check has last kept something because of a jump, and when that expires, in monotonic time."""
         self._jump: tuple[int, int] | None = None
         """The new offset, and the monotonic time since which it holds."""
         self._started_after_gap = False
@@ -73,12 +112,17 @@ class Clock:
         its own clock is right."""
         self._agreed_offset_ms = self._least_offset_ms = BEFORE_ALL_MS
 
-    def start(self, now: Instant, *, max_difference_ms: int, settle_ms: int, last_ms: int | None = None) -> None:
-        """Begin to watch the clock. `last_ms` is the last time of day that is known from before this start."""
+    def start(
+        self, now: Instant, *, max_difference_ms: int, settle_ms: int, history: ClockHistory | None = None
+    ) -> None:
+        """Begin to watch the clock. `history` is what the node knows from before this start."""
+        self._since_ms, last_ms, self._long_jumps = history or ClockHistory(now.wall_ms, now.wall_ms)
         self._max_difference_ms, self._settle_ms = max_difference_ms, settle_ms
         self._own, self._started_ms = now, now.monotonic_ms
         self._steady_offset_ms = self._offset_ms
-        if last_ms is not None and now.wall_ms - last_ms > LONG_GAP_MS:
+        self._steady_ms = now.monotonic_ms
+        self._note_step_back(last_ms - now.wall_ms)
+        if now.wall_ms - last_ms > LONG_GAP_MS:
             self._steady_offset_ms = last_ms - now.monotonic_ms
             self._started_after_gap = True
         self._agree()
@@ -101,8 +145,32 @@ class Clock:
 
     @property
     def expiry_ms(self) -> int:
-        """The time of day against which ages are measured for a deletion."""
+        """The time of day for an expiry that loses nothing, such as that of a local copy. Others use `expiry`."""
         return self._now().wall_ms if self.may_expire else BEFORE_ALL_MS
+
+    def expiry(self, check: Check) -> Expiry:
+        """Return the measure of ages for a deletion."""
+        return Expiry(self.expiry_ms, self.jumps, partial(self._note_hold, check))
+
+    @property
+    def jumps(self) -> Jumps:
+        """The unconfirmed long jumps, with the one that is still in doubt."""
+        length_ms = self._offset_ms - self._steady_offset_ms
+        if length_ms <= LONG_JUMP_MS or self.steady:
+            return self._long_jumps
+        return bounded([*self._long_jumps, Jump(self._steady_ms + self._offset_ms, length_ms)])
+
+    def holds_back(self, check: Check, *, within_ms: int) -> bool:
+        """Whether a check has recently kept something because of a jump, which has not expired since."""
+        if check not in self._holds or not self._long_jumps:
+            return False
+        noted_ms, until_ms = self._holds[check]
+        return self._own.monotonic_ms < min(noted_ms + within_ms, until_ms)
+
+    def _note_hold(self, check: Check, remaining_ms: int) -> None:
+        now_ms = self._own.monotonic_ms
+        _, until_ms = self._holds.get(check, (0, now_ms))
+        self._holds[check] = now_ms, max(until_ms, now_ms + remaining_ms)
 
     @property
     def doubt(self) -> Doubt | None:
@@ -134,9 +202,9 @@ class Clock:
         return not self._settle_ms or self._is_near(self._steady_offset_ms)
 
     @property
-    def expected_ms(self) -> int:
-        """The time of day without the jump that is in doubt."""
-        return self._own.monotonic_ms + self._steady_offset_ms
+    def history(self) -> ClockHistory:
+        """What the next start must know. It leaves out the jump that is in doubt, so that start notices it again."""
+        return ClockHistory(self._since_ms, self._own.monotonic_ms + self._steady_offset_ms, self._long_jumps)
 
     def expect(self, peers: Collection[int]) -> None:
         """Only the clocks of these nodes count from now on."""
@@ -149,21 +217,54 @@ class Clock:
             if node_id in peers and other.heard_ms >= newest_ms - max(self._settle_ms, QUIET_START_MS)
         }
 
-    def compare(self, node_id: int, wall_ms: int, *, steady: bool) -> None:
-        """Another node has just told its time of day."""
+    def compare(self, node_id: int, history: ClockHistory, *, steady: bool) -> None:
+        """Another node has just told its history, which ends with its time of day."""
         now_ms = self._own.monotonic_ms
-        self._others[node_id] = _Other(wall_ms - now_ms, steady, now_ms)
+        self._others[node_id] = _Other(history.last_ms - now_ms, steady, now_ms, history)
         self._agree()
+        self._review_jumps()
 
-    def settle(self) -> None:
-        """Accept a jump that others confirm, or that has lasted. Call this every few seconds."""
+    def settle(self, confirmed_ms: int = BEFORE_ALL_MS) -> None:
+        """Accept a jump that others confirm, or that has lasted. Call this every few seconds, with `CONFIRMED`."""
         now_ms = self._own.monotonic_ms
+        self._confirmed_ms = confirmed_ms
         if self._jump is None or not self._is_near(self._jump[0]):
             self._jump = self._offset_ms, now_ms
         if self.steady or self.doubt is None or now_ms - self._jump[1] >= self._settle_ms:
+            self._long_jumps = self.jumps
+            self._note_step_back(self._steady_offset_ms - self._offset_ms)
             self._steady_offset_ms, self._jump = self._offset_ms, None
+            self._steady_ms = now_ms
             self._started_after_gap = False
         self._agree()
+        self._review_jumps()
+
+    def _note_step_back(self, back_ms: int) -> None:
+        if back_ms > self._max_difference_ms:
+            self._long_jumps = after_step_back(self._long_jumps, back_ms)
+            self._since_ms = min(self._since_ms, self._own.wall_ms)
+
+    def _review_jumps(self) -> None:
+        """Adopt the jumps that are older than this node, and forget the confirmed ones."""
+        if not self.steady:
+            return  # the stored jumps belong to the time before this one
+        near = [other for other in self._others.values() if self._is_near(other.offset_ms)]
+        jumps = list(self._long_jumps)
+        for jump in (jump for other in near for jump in other.history.jumps):
+            if not _has_watched(self._since_ms, jump) and not any(map(jump.overlaps, jumps)):
+                jumps.append(jump)
+        if jumps and self.doubt is None:
+            witnesses = [other.history for other in near if other.steady]
+            jumps = [jump for jump in jumps if not any(witness.confirms(jump) for witness in witnesses)]
+        self._long_jumps = bounded(jump for jump in jumps if not self._has_operator_confirmed(jump))
+        if not self._long_jumps:
+            self._holds.clear()
+
+    def _has_operator_confirmed(self, jump: Jump) -> bool:
+        if self._confirmed_ms == EACH_DATE:
+            return True
+        # A confirmation from the future was that of a wrong date, and must not cover the jumps until then.
+        return jump.end_ms <= self._confirmed_ms <= self._own.wall_ms + self._max_difference_ms
 
     @property
     def _offset_ms(self) -> int:
@@ -199,6 +300,11 @@ class Clock:
         elif doubt is Doubt.NOT_COMPARED and self.running_ms > QUIET_START_MS:
             text = "could not compare its clock with another node's, so it has suspended all expiry"
             yield OwnProblem("clock-unconfirmed", text, wait)
+
+
+def _has_watched(since_ms: int, jump: Jump) -> bool:
+    """Whether a node is old enough to judge a jump. Days suffice, because no node is as old as a jump from 1970."""
+    return since_ms <= jump.end_ms - LONG_JUMP_MS
 
 
 def _distance(difference_ms: int) -> str:

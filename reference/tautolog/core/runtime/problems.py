@@ -44,6 +44,7 @@ SEVERITIES: Final = {
     "config-forgotten": "warning",
     "clock-differs": "error",
     "clock-unconfirmed": "warning",
+    "date-unconfirmed": "warning",
     "release-too-old": "error",
     "other-founding": "error",
     "duplicate-node-id": "error",

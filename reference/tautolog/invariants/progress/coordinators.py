@@ -9,6 +9,7 @@ from tautolog.core.coordinator.backlog import RETRY_MS
 from tautolog.core.groups.classic.group import ClassicGroup, GroupState
 from tautolog.core.groups.group import Group
 from tautolog.core.groups.share.group import ShareGroup
+from tautolog.core.runtime.clock import Check
 from tautolog.core.transactions.transaction import DECIDED, State, Transaction
 from tautolog.invariants.observer import Due
 from tautolog.invariants.progress.facts import Facts
@@ -45,7 +46,7 @@ def _unused_transactional_id_expires(name: str, transaction: Transaction, facts:
     """An id that has been unused for `transactional.id.expiration.ms` is removed by the next cleanup."""
     if transaction.state is State.ONGOING or transaction.state in DECIDED:
         return  # its transaction has not ended yet
-    unused_ms = facts.node.broker.clock.expiry_ms - transaction.updated_ms
+    unused_ms = facts.node.broker.clock.expiry(Check.TRANSACTIONAL_IDS).age_ms(transaction.updated_ms)
     if unused_ms > facts.max_config("transactional.id.expiration.ms"):
         limit_ms = facts.max_config("transaction.remove.expired.transaction.cleanup.interval.ms")
         yield f"{_described(name, transaction)} does not expire", limit_ms
@@ -86,7 +87,8 @@ def _empty_group_expires(name: str, group: Group, facts: Facts) -> Iterator[Due]
     offsets = [offset for of_topic in group.offsets.values() for offset in of_topic.values()]
     # A client of an old version may have chosen `expires_ms`.
     expiries_ms = [offset.expires_ms or max(empty_since_ms, offset.timestamp_ms) + retention_ms for offset in offsets]
-    if expiries_ms and min(expiries_ms) > broker.clock.expiry_ms:
+    skipped_ms = sum(jump.length_ms for jump in broker.clock.jumps)
+    if expiries_ms and min(expiries_ms) + skipped_ms > broker.clock.expiry_ms:
         return
     since = empty_since_ms or getattr(group, "epoch", 0)  # it only tells one empty period from the next
     limit_ms = facts.max_config("offsets.retention.check.interval.ms")

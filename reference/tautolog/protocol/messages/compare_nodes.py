@@ -25,6 +25,13 @@ class NodeProblem(Message):
     advice: str = ""
 
 
+class ClockJump(Message):
+    """Part of CompareNodesResponse."""
+
+    end_ms: int = 0
+    length_ms: int = 0
+
+
 class CompareNodesResponse(Message):
     """Key 10008, versions 0-0."""
 
@@ -42,3 +49,5 @@ class CompareNodesResponse(Message):
     problems: list[NodeProblem] = NEW
     lost_directories: list[bytes] = NEW
     release: int = 14
+    clock_since_ms: int = 9223372036854775807
+    clock_jumps: list[ClockJump] = NEW

@@ -101,6 +101,7 @@ ELSEWHERE = {f"topic:{name}": test for name, test in OF_THE_LOG.items()} | {
     ),
     "clock.max.difference.ms": "simulation/core/test_clocks.py::test_small_difference_is_no_problem",
     "clock.settle.ms": "simulation/core/test_clocks.py::test_jump_of_all_clocks_counts_when_it_has_lasted",
+    "clock.confirmed.ms": "simulation/core/test_unconfirmed_dates.py::test_nothing_expires_until_the_date_is_confirmed",
     "controller.former.addresses": "interop/local/test_moved_directories.py::test_two_copies_of_a_cluster_run_side_by_side",
     "log.dirs.refuse.empty": "simulation/core/test_identity.py::test_careful_node_starts_with_an_empty_directory_only_on_purpose",
     "log.damage.discard": "unit/core/repair/test_recopying.py::test_operator_gives_up_only_the_named_range",

@@ -9,6 +9,7 @@ from support.storage.logs import FOLDER, TryLog, at, compact_some, compressed, e
 from tautolog.common.steps import finish
 from tautolog.core.log.compaction import cleaner as compaction
 from tautolog.core.log.compaction.rewriting import emptied
+from tautolog.core.runtime.jumps import Expiry
 from tautolog.core.runtime.limits import NodeLimits
 from tautolog.core.runtime.ports import StorageError
 from tautolog.protocol.records.batch import check, parse
@@ -314,7 +315,7 @@ class TestTransactions:
             build_end_marker(EndMarker(ControlType.COMMIT, 0), timestamp=1, producer_id=7, producer_epoch=0)
         )
         tried.append(keyed(b"a"))
-        finish(tried.log.producers.expiring(10 * HOUR, HOUR))
+        finish(tried.log.producers.expiring(Expiry(10 * HOUR), HOUR))
         for wall_ms in (2000, 3000, 4000):
             assert self.clean(tried, wall_ms) == ([2], [1])
         assert tried.log.checkpoints.producers_at(3).last_stable_offset(3) == 3
@@ -323,7 +324,7 @@ class TestTransactions:
         tried = self.log(ControlType.ABORT)
         for wall_ms in (2000, 3000):
             self.clean(tried, wall_ms)
-        finish(tried.log.producers.expiring(10 * HOUR, HOUR))
+        finish(tried.log.producers.expiring(Expiry(10 * HOUR), HOUR))
         tried.checkpoint()
         assert self.clean(tried, 3000 + HOUR) == ([], [])
 

@@ -5,6 +5,7 @@ import pytest
 from support.storage.interrupted_logs import recover
 from support.storage.logs import FOLDER, Seeded, TryLog, at, everything, offsets
 from tautolog.common.steps import finish
+from tautolog.core.runtime.jumps import Expiry
 from tautolog.core.runtime.ports import StorageError
 from tautolog.protocol.records.record import Record
 
@@ -47,9 +48,9 @@ class TestByTime:
         tried.disk.remove(tried.path(0, ".timeindex"))
         recover(tried)
         started_ms = tried.now.wall_ms
-        assert finish(tried.log.retention.finding_expired(started_ms + 100)) == 0
+        assert finish(tried.log.retention.finding_expired(Expiry(started_ms + 100))) == 0
         assert tried.log.retention.waits_for_gap
-        assert finish(tried.log.retention.finding_expired(started_ms + 101)) == 10
+        assert finish(tried.log.retention.finding_expired(Expiry(started_ms + 101))) == 10
         assert not tried.log.retention.waits_for_gap
 
     def test_gap_delays_nothing_while_the_next_segment_is_new(self):
@@ -57,7 +58,7 @@ class TestByTime:
         tried.close()
         tried.disk.remove(tried.path(0))
         recover(tried)
-        assert finish(tried.log.retention.finding_expired(1103)) == 0
+        assert finish(tried.log.retention.finding_expired(Expiry(1103))) == 0
         assert not tried.log.retention.waits_for_gap
 
     def test_retention_by_size_removes_a_gap(self):

@@ -7,6 +7,7 @@ import pytest
 from support.storage.logs import TryLog
 from tautolog.common.steps import finish
 from tautolog.core.log.producers.states import Producer, ProducerBatch, ProducerStates
+from tautolog.core.runtime.jumps import Expiry
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.records.batch import assign, parse
 from tautolog.protocol.records.control import ControlType, EndMarker, build_end_marker
@@ -145,7 +146,7 @@ class TestTransactions:
 
     def test_open_transaction_keeps_its_producer(self):
         made = states(batch(0, transactional=True), batch(0, producer_id=8))
-        finish(made.expiring(10**9, 10))
+        finish(made.expiring(Expiry(10**9), 10))
         assert list(made.producers) == [7]
 
     def test_markers_end_transactions(self):
@@ -173,7 +174,7 @@ class TestTransactions:
 def test_idle_producers_are_removed(wall_ms, left):
     made = states(batch(0, timestamp=1000), batch(0, producer_id=8, timestamp=1500))
     made.changed = False
-    finish(made.expiring(wall_ms, 500))
+    finish(made.expiring(Expiry(wall_ms), 500))
     assert (list(made.producers), made.changed) == (left, len(left) < 2)
 
 
@@ -299,7 +300,7 @@ def test_checkpoint_names_no_truncated_snapshot_after_all_producers_have_expired
     tried.append(b"diverging", producer_id=7, producer_epoch=0, base_sequence=0)
     tried.log.checkpoints.begin()
     tried.settle()
-    finish(tried.log.producers.expiring(10**9, 1))
+    finish(tried.log.producers.expiring(Expiry(10**9), 1))
     tried.truncate(1)
     tried.checkpoint()
     tried.reopen()

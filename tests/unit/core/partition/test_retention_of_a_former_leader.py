@@ -5,6 +5,7 @@ import pytest
 from support.clusters.damaged_cluster import DamagedCluster
 from tautolog.common.steps import finish
 from tautolog.core.log.compaction.rounds import Due
+from tautolog.core.runtime.jumps import Expiry
 
 
 @pytest.mark.parametrize("deposed", [False, True])
@@ -14,7 +15,7 @@ def test_retention_by_time_ends_with_the_leadership(deposed):
     world.run(500)
     replicas = world.processes[world.first].broker.replicas
     partition = replicas.get("t", 0)
-    steps = replicas.maintenance._retaining(partition, Due(2**62, 1), partition.log)
+    steps = replicas.maintenance._retaining(partition, Due(Expiry(2**62), 1), partition.log)
     next(steps)
     if deposed:
         partition.leader = world.second

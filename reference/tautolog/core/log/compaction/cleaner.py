@@ -43,6 +43,7 @@ from tautolog.core.log.segments.segment import (
     Segment,
 )
 from tautolog.core.runtime.disk_reads import DiskIterator
+from tautolog.core.runtime.jumps import Expiry
 from tautolog.core.runtime.limits import SHIPPED
 from tautolog.protocol.messages._base import Buffer
 from tautolog.protocol.records.batch import HEADER_SIZE, MAX_TIMESTAMP, Batch, parse
@@ -60,7 +61,7 @@ _UNREADABLE: Final = SHIPPED.slice_cost
 class Cleaner:
     """One pass over the `chosen` segments, which are the first ones of the log.
 
-    Tombstones and markers stay if they are at or above `purge_to`, or if their delete horizon is after `expiry_ms`.
+    Tombstones and markers stay if they are at or above `purge_to`, or if their delete horizon has not passed by `expiry`.
     """
 
     def __init__(
@@ -70,13 +71,13 @@ class Cleaner:
         swaps: Swaps,
         chosen: list[Segment],
         now_ms: int,
-        expiry_ms: int,
+        expiry: Expiry,
         purge_to: int,
     ) -> None:
         self._local, self._integrity, self._swaps = local, integrity, swaps
         self._config, self._producers = local.config, local.producers
         self._chosen, self._ends = chosen, local.base_offsets[1 : len(chosen) + 1]
-        self._expiry_ms, self._purge_to = expiry_ms, purge_to
+        self._expiry, self._purge_to = expiry, purge_to
         self._horizon_ms = min(now_ms + local.config.delete_retention_ms, MAX_TIMESTAMP)
         self._oldest_snapshot = min(local.snapshots.offsets, default=0)
         """Markers from this offset on stay, because a replay from that snapshot needs them to end their transactions."""
@@ -189,7 +190,10 @@ class Cleaner:
     def _has_passed(self, batch: Batch) -> bool:
         """Whether the tombstones or the marker in this batch may go."""
         horizon_ms = batch.delete_horizon_ms
-        return batch.last_offset < self._purge_to and horizon_ms is not None and self._expiry_ms >= horizon_ms
+        if batch.last_offset >= self._purge_to or horizon_ms is None:
+            return False
+        retention_ms = self._config.delete_retention_ms
+        return self._expiry.reaches(horizon_ms - retention_ms, retention_ms)  # from the round that set the horizon
 
     def _cleaned(self, batch: Batch, chunk: Buffer, *, begins_epoch: bool) -> Steps[tuple[Buffer | None, bool]]:
         """Return the remaining part of a batch, and whether it has changed."""

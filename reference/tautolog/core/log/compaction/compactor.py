@@ -16,6 +16,7 @@ from tautolog.core.log.compaction.swap import Swaps
 from tautolog.core.log.corruption.integrity import Integrity
 from tautolog.core.log.segments.local import LocalLog
 from tautolog.core.log.segments.segment import MAX_OFFSET
+from tautolog.core.runtime.jumps import Expiry
 from tautolog.core.runtime.ports import Instant, StorageError
 from tautolog.core.runtime.slices import Work
 from tautolog.protocol.records.errors import RecordsError
@@ -78,7 +79,7 @@ class Compactor:
         config = self._local.config
         rules = config.compacts, config.min_compaction_lag_ms, config.delete_retention_ms
         if self._round is None:
-            steps = self._steps(now, all_in_sync, purge_to, due or Due(now.wall_ms, MAX_OFFSET))
+            steps = self._steps(now, all_in_sync, purge_to, due or Due(Expiry(now.wall_ms), MAX_OFFSET))
             self._round = RunningRound(steps, rules)
         try:
             # A round waits before each swap, so this check is enough to remove nothing by former configs (KAFKA-12840).
@@ -108,7 +109,8 @@ class Compactor:
 
     def _steps(self, now: Instant, all_in_sync: Callable[[], bool], purge_to: int | None, due: Due) -> Round:
         """One round. It changes only segments below the recovery point, so each record that supersedes another one is durable."""
-        local, checkpoints, expiry_ms = self._local, self._checkpoints, min(now.wall_ms, due.wall_ms)
+        local, checkpoints = self._local, self._checkpoints
+        expiry = due.expiry.at_most(now.wall_ms)
         if self.is_suspended or self._integrity.unrepaired or local.is_provisional:
             return
         yield from self._swaps.finishing()
@@ -122,14 +124,14 @@ class Compactor:
             local.config,
             cleaned_to=local.cleaned_to,
             last_stable_offset=min(local.producers.last_stable_offset(local.high_watermark), due.end_offset),
-            now_ms=expiry_ms,
+            expiry=expiry,
         )
         if not chosen:
             return
         require(chosen == local.segments[: len(chosen)], "a round stops when its segments change", local.folder)
         require(chosen[-1] is not local.active, "compaction leaves the active segment alone", local.folder)
         purge_to = (local.end_offset if purge_to is None else purge_to) if all_in_sync() else 0
-        cleaner = Cleaner(local, self._integrity, self._swaps, chosen, now.wall_ms, expiry_ms, purge_to)
+        cleaner = Cleaner(local, self._integrity, self._swaps, chosen, now.wall_ms, expiry, purge_to)
         yield from cleaner.run()
         # An aborted transaction without records is forgotten, also in the snapshots. A later round can then remove its marker.
         if any(aborted.last_offset in cleaner.without_records for aborted in local.producers.aborted):

@@ -11,6 +11,7 @@ from tautolog.core.log.config import LogConfig
 from tautolog.core.log.corruption.time_index import loading_times
 from tautolog.core.log.retention.expiry import is_discarded, newest_ms
 from tautolog.core.log.segments.segment import Segment
+from tautolog.core.runtime.jumps import Expiry
 
 WAIT: Final = -1
 
@@ -26,14 +27,14 @@ class Stopped(BaseException):
 
 
 class Due(NamedTuple):
-    """The moment at which maintenance became due: its time of day, and the end of the committed records then."""
+    """The moment at which maintenance became due: the measure of ages, and the end of the committed records then."""
 
-    wall_ms: int
+    expiry: Expiry
     end_offset: int
 
 
 def choose(
-    segments: Sequence[Segment], config: LogConfig, *, cleaned_to: int, last_stable_offset: int, now_ms: int
+    segments: Sequence[Segment], config: LogConfig, *, cleaned_to: int, last_stable_offset: int, expiry: Expiry
 ) -> Steps[list[Segment]]:
     """Return the segments for the next round. There are none if the dirty part is too small."""
     chosen: list[Segment] = []
@@ -44,7 +45,7 @@ def choose(
             break
         if config.min_compaction_lag_ms:  # without a lag, a record from the future must not stop the cleaner
             yield from loading_times(segment)
-            if now_ms - newest_ms(segment) < config.min_compaction_lag_ms and not is_discarded(segment):
+            if not expiry.reaches(newest_ms(segment), config.min_compaction_lag_ms) and not is_discarded(segment):
                 break
         chosen.append(segment)
         if following.base_offset <= cleaned_to:
@@ -52,7 +53,8 @@ def choose(
         else:
             yield from loading_times(segment)
             dirty += segment.size
-            overdue = overdue or now_ms - (yield from segment.reading_first_timestamp()) > config.max_compaction_lag_ms
+            if not overdue:  # an early round loses nothing, so each jump of the date counts here
+                overdue = expiry.now_ms - (yield from segment.reading_first_timestamp()) > config.max_compaction_lag_ms
         yield ENTRY
     if dirty and (overdue or dirty > config.min_cleanable_dirty_ratio * (clean + dirty)):
         return chosen

@@ -25,6 +25,7 @@ from tautolog.common.steps import ENTRY, SPAN, Steps, finish
 from tautolog.core.errors import require
 from tautolog.core.log.producers.aborted import LAST_OFFSET, Aborted, AbortedIndex
 from tautolog.core.log.producers.uncertain import ANY_PRODUCER, Uncertain
+from tautolog.core.runtime.jumps import Expiry
 from tautolog.core.runtime.protections import Protection
 from tautolog.core.runtime.slices import Work
 from tautolog.protocol.errors import ErrorCode
@@ -95,8 +96,8 @@ class Producer:
         return self.encoded
 
 
-def _is_idle(producer: Producer, wall_ms: int, expiration_ms: int) -> bool:
-    return producer.current_txn_first_offset < 0 and wall_ms - producer.last_timestamp >= expiration_ms
+def _is_idle(producer: Producer, expiry: Expiry, expiration_ms: int) -> bool:
+    return producer.current_txn_first_offset < 0 and expiry.reaches(producer.last_timestamp, expiration_ms)
 
 
 def _is_outdated(batches: list[ProducerBatch], gap_end: int) -> bool:
@@ -264,21 +265,21 @@ class ProducerStates:
             known.batches.clear()
         return known
 
-    def expiring(self, wall_ms: int, expiration_ms: int) -> Work:
+    def expiring(self, expiry: Expiry, expiration_ms: int) -> Work:
         """Remove producers without an open transaction that were idle for `expiration_ms`.
 
         The model `transactions` calls this `expire_producer_state`.
         """
         for known in list(self.producers.values()):
-            if _is_idle(known, wall_ms, expiration_ms):
+            if _is_idle(known, expiry, expiration_ms):
                 self.producers.pop(known.producer_id, None)
                 self.changed = True
             yield ENTRY
 
-    def finding_idle(self, wall_ms: int, expiration_ms: int) -> Steps[bool]:
+    def finding_idle(self, expiry: Expiry, expiration_ms: int) -> Steps[bool]:
         """Return whether `expiring` would remove a producer."""
         for known in list(self.producers.values()):
-            if _is_idle(known, wall_ms, expiration_ms):
+            if _is_idle(known, expiry, expiration_ms):
                 return True
             yield ENTRY
         return False

@@ -21,6 +21,7 @@ from tautolog.common.steps import ENTRY, Steps
 from tautolog.core.log.config import LogConfig
 from tautolog.core.log.corruption.time_index import loading_times
 from tautolog.core.log.segments.segment import Segment
+from tautolog.core.runtime.jumps import Expiry
 from tautolog.core.runtime.slices import Work
 
 FUTURE_MS: Final = 60 * 60 * 1000
@@ -31,7 +32,7 @@ _LARGEST_DISCARDED_BYTES: Final = 64 << 10
 def count_expired(
     segments: Sequence[Segment],
     config: LogConfig,
-    now_ms: int,
+    expiry: Expiry,
     start_offset: int,
     end_offset: int,
     high_watermark: int,
@@ -58,24 +59,24 @@ def count_expired(
             count += 1
     if config.retention_ms >= 0:
         for index in takewhile(deletable, range(count, len(segments))):
-            if now_ms - newest_ms(segments[index]) > config.retention_ms:
+            if expiry.exceeds(newest_ms(segments[index]), config.retention_ms):
                 count = index + 1
             elif not is_discarded(segments[index]):
                 break
     return count
 
 
-def loading_candidates(segments: Sequence[Segment], config: LogConfig, now_ms: int, first: int) -> Work:
+def loading_candidates(segments: Sequence[Segment], config: LogConfig, expiry: Expiry, first: int) -> Work:
     """Read the timestamps that `count_expired` will need, from the segment with the index `first` on."""
     if config.deletes and config.retention_ms >= 0:
         for segment in segments[first:]:
             yield from loading_times(segment)
             yield ENTRY
-            if now_ms - newest_ms(segment) <= config.retention_ms and not is_discarded(segment):
+            if expiry.age_ms(newest_ms(segment)) <= config.retention_ms and not is_discarded(segment):
                 return
 
 
-def finding_delay(segments: Sequence[Segment], config: LogConfig, now_ms: int, offset: int) -> Steps[bool]:
+def finding_delay(segments: Sequence[Segment], config: LogConfig, expiry: Expiry, offset: int) -> Steps[bool]:
     """Return whether retention stops at `offset` because of a gap, although the next intact segment has expired."""
     first = bisect_right(segments, offset, key=attrgetter("base_offset")) - 1
     if config.deletes and config.retention_ms >= 0 and first >= 0 and segments[first].has_gap:
@@ -83,7 +84,7 @@ def finding_delay(segments: Sequence[Segment], config: LogConfig, now_ms: int, o
             yield from loading_times(segment)
             yield ENTRY
             if not segment.has_gap and not is_discarded(segment):
-                return now_ms - newest_ms(segment) > config.retention_ms
+                return expiry.age_ms(newest_ms(segment)) > config.retention_ms
     return False
 
 

@@ -19,7 +19,7 @@ from tautolog.core.log.retention.deletion import SegmentDeletions
 from tautolog.core.log.retention.expiry import FUTURE_MS, count_expired, finding_delay, loading_candidates, newest_ms
 from tautolog.core.log.segments.local import LocalLog
 from tautolog.core.log.segments.segment import MAX_OFFSET, Segment
-from tautolog.core.runtime.clock import BEFORE_ALL_MS
+from tautolog.core.runtime.jumps import BEFORE_ALL_MS, NO_EXPIRY, Expiry
 from tautolog.core.runtime.ports import Instant, StorageError
 from tautolog.core.runtime.slices import Work
 
@@ -81,27 +81,28 @@ class Retention:
             checkpoints.begin()
 
     def retaining(
-        self, now: Instant, expiry_ms: int | None = None, *, by_time: bool = True, below: int = MAX_OFFSET
+        self, now: Instant, expiry: Expiry | None = None, *, by_time: bool = True, below: int = MAX_OFFSET
     ) -> Steps[int]:
         """Do the periodic work: expire idle producers, free unused indexes, and delete expired segments. Return the number of these.
 
-        Records at or above the high watermark or `below` stay. Ages are measured at `expiry_ms`, by default now. Without `by_time`,
+        Records at or above the high watermark or `below` stay. Ages are measured by `expiry`, by default now. Without `by_time`,
         only `retention.bytes` applies.
         """
-        local, expiry_ms = self._local, now.wall_ms if expiry_ms is None else expiry_ms
-        yield from local.producers.expiring(expiry_ms, local.config.producer_id_expiration_ms)
+        local = self._local
+        expiry = expiry or Expiry(now.wall_ms)
+        yield from local.producers.expiring(expiry, local.config.producer_id_expiration_ms)
         # Indexes take up to 5 MB for each GB, so a log of terabytes must not keep them all. But compaction replaces their files.
         if not self._compaction.is_running:
             for segment in local.segments[: bisect_left(local.base_offsets, self._checkpoints.written.segment)]:
                 segment.unload_if_unused()
-        return (yield from self.deleting_expired(now, self._untiered(below), expiry_ms if by_time else BEFORE_ALL_MS))
+        return (yield from self.deleting_expired(now, self._untiered(below), expiry if by_time else NO_EXPIRY))
 
-    def finding_expired(self, expiry_ms: int) -> Steps[int]:
+    def finding_expired(self, expiry: Expiry) -> Steps[int]:
         """Return the offset at which the log would start after `retaining`."""
         local = self._local
-        count = yield from self._counting_expired(self._untiered(MAX_OFFSET), expiry_ms)
+        count = yield from self._counting_expired(self._untiered(MAX_OFFSET), expiry)
         offset = max(local.start_offset, local.base_offsets[count]) if count < len(local.segments) else local.end_offset
-        delay = partial(finding_delay, local.segments, local.config, expiry_ms, offset)
+        delay = partial(finding_delay, local.segments, local.config, expiry, offset)
         self.waits_for_gap = yield from restarting(delay, lambda: local.reader.version)
         return offset
 
@@ -109,20 +110,20 @@ class Retention:
         """Let nothing expire in a tiered log, because only `core/remote/` knows which records the object store has."""
         return lambda: -1 if self._local.config.remote_storage_enable else below
 
-    def deleting_expired(self, now: Instant, below: Callable[[], int], expiry_ms: int | None = None) -> Steps[int]:
+    def deleting_expired(self, now: Instant, below: Callable[[], int], expiry: Expiry | None = None) -> Steps[int]:
         """Delete the expired segments below an offset, and return their number. A tiered log applies its local retention.
 
         `below` is a function, because the offset and the configs may change while this work pauses.
         """
         local = self._local
-        if count := (yield from self._counting_expired(below, now.wall_ms if expiry_ms is None else expiry_ms)):
+        if count := (yield from self._counting_expired(below, expiry or Expiry(now.wall_ms))):
             if count == len(local.segments):
                 local.roll(now)
             self._advance_start(max(local.start_offset, local.base_offsets[count]), count)
             yield 4 * FILE
         return count
 
-    def _counting_expired(self, below: Callable[[], int], now_ms: int) -> Steps[int]:
+    def _counting_expired(self, below: Callable[[], int], expiry: Expiry) -> Steps[int]:
         local = self._local
         yield len(local.segments) * ENTRY
 
@@ -131,16 +132,16 @@ class Retention:
 
         def expired(config: LogConfig) -> int:
             limit = min(local.high_watermark, below())
-            return count_expired(local.segments, config, now_ms, local.start_offset, local.end_offset, limit)
+            return count_expired(local.segments, config, expiry, local.start_offset, local.end_offset, limit)
 
         def loading() -> Work:
             first = expired(limits()._replace(retention_ms=-1))  # these segments go whatever their age
-            return loading_candidates(local.segments, limits(), now_ms, first)
+            return loading_candidates(local.segments, limits(), expiry, first)
 
         yield from restarting(loading, lambda: local.reader.version)
         count = expired(limits())
-        if count < len(local.segments) and now_ms != BEFORE_ALL_MS:
-            self._warn_about_future(local.segments[count], now_ms)
+        if count < len(local.segments) and expiry.now_ms != BEFORE_ALL_MS:
+            self._warn_about_future(local.segments[count], expiry.now_ms)
         return count
 
     def _warn_about_future(self, oldest: Segment, now_ms: int) -> None:

@@ -25,7 +25,8 @@ from tautolog.core.log.log import Log
 from tautolog.core.metadata import names
 from tautolog.core.partition.partition import Partition
 from tautolog.core.partition.storage.permits import Permit, Permits
-from tautolog.core.runtime.clock import BEFORE_ALL_MS
+from tautolog.core.runtime.clock import Check
+from tautolog.core.runtime.jumps import NO_EXPIRY
 from tautolog.core.runtime.node import Durable
 from tautolog.core.runtime.ports import StorageError
 from tautolog.core.runtime.protections import Protection
@@ -120,14 +121,12 @@ class Maintenance:
 
     def _finding_expired(self, partition: Partition, expired: list[tuple[Permit, Due]], log: Log) -> Work:
         """Add to `expired` what the configs allow to delete. What depends on no config is done at once, even without a controller."""
-        yield from self._retaining(partition, Due(BEFORE_ALL_MS, log.start_offset), log)
-        permit, expiry_ms = Permit.of(partition), self._runtime.clock.expiry_ms
-        offset = yield from log.retention.finding_expired(
-            expiry_ms if self._deletes_by_time(partition) else BEFORE_ALL_MS
-        )
-        has_idle = yield from log.producers.finding_idle(expiry_ms, log.config.producer_id_expiration_ms)
+        yield from self._retaining(partition, Due(NO_EXPIRY, log.start_offset), log)
+        permit, expiry = Permit.of(partition), self._runtime.clock.expiry(Check.LOGS)
+        offset = yield from log.retention.finding_expired(expiry if self._deletes_by_time(partition) else NO_EXPIRY)
+        has_idle = yield from log.producers.finding_idle(expiry, log.config.producer_id_expiration_ms)
         if offset > log.start_offset or has_idle:
-            expired.append((permit, Due(expiry_ms, offset)))
+            expired.append((permit, Due(expiry, offset)))
 
     def _removing(self, expired: list[tuple[Permit, Due]]) -> Work:
         self._retention_waits = False
@@ -149,8 +148,8 @@ class Maintenance:
         emptied = log.start_offset == log.end_offset and log.segments and log.segments[-1].size
         if emptied and not partition.truncating and not log.config.remote_storage_enable:
             log.local.roll(runtime.now)  # else the last segment would stay until the next append
-        led, expiry_ms = partition.leads, min(due.wall_ms, runtime.clock.expiry_ms)
-        for cost in log.retention.retaining(runtime.now, expiry_ms, by_time=by_time, below=due.end_offset):
+        led, expiry = partition.leads, runtime.clock.expiry(Check.LOGS).at_most(due.expiry.now_ms)
+        for cost in log.retention.retaining(runtime.now, expiry, by_time=by_time, below=due.end_offset):
             yield cost
             if led and not partition.leads:
                 return  # the clock of the new leader decides now
@@ -202,8 +201,10 @@ class Maintenance:
         if not self._uncleaned:
             runtime = self._runtime
             self._cleaner_may_expire = runtime.clock.may_expire
+            # A round also runs while the clock is in doubt. `_cleaning` then lets it remove nothing by age.
+            expiry = runtime.clock.expiry(Check.LOGS)._replace(now_ms=runtime.now.wall_ms)
             self._uncleaned.extend(
-                (Permit.of(partition), Due(runtime.now.wall_ms, _cleanable_below(partition.log)))
+                (Permit.of(partition), Due(expiry, _cleanable_below(partition.log)))
                 for partition in self._partitions.values()
                 if partition.log.config.compacts
             )

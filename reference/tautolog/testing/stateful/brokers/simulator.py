@@ -90,6 +90,7 @@ EFFECTS: Final = {
     SLOW_DISK: [_Effect("disk-slow", SLOW_SYNC_MS)],
 }
 SETTINGS: Final = {
+    "clock.confirmed.ms": "-1",  # a test that waits for days with stopped brokers wants to see things expire
     "broker.session.timeout.ms": "3000",
     "replica.lag.time.max.ms": "3000",
     "group.initial.rebalance.delay.ms": "0",

@@ -1,0 +1,28 @@
+"""Confirms the date of a cluster, so that its earlier jumps count in all ages (`tautolog.core.runtime.jumps`)."""
+
+from __future__ import annotations
+
+from datetime import date
+from typing import Final
+
+from tautolog.client.admin import configs
+from tautolog.client.errors import Failed
+from tautolog.client.link import Link
+from tautolog.client.reading import quorum
+from tautolog.common.dates import date_of
+from tautolog.core.runtime.clock import CONFIRMED
+
+_HOUR_MS: Final = 3_600_000
+_ZONES_HOURS: Final = (-12, 0, 14)
+"""The operator may name the date of any time zone."""
+
+
+def confirm(link: Link, today: date) -> None:
+    """Raises `Failed` if the cluster has another date. Neither this machine's clock nor an old script can confirm one."""
+    wall_ms = quorum.controller_time_ms(link)
+    if today not in {date_of(wall_ms + hours * _HOUR_MS) for hours in _ZONES_HOURS}:
+        raise Failed(
+            f"the date of {link.cluster} is {date_of(wall_ms)} (UTC), not {today}, so nothing was confirmed; "
+            f"if today is {today}, correct the clocks of its machines"
+        )
+    configs.change_broker(link, None, {CONFIRMED: str(wall_ms)})
