@@ -9,7 +9,6 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final
 
-from tautolog.common.dates import date_of
 from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.runtime.clock import Check, Clock
 from tautolog.core.runtime.problems import OwnProblem
@@ -34,9 +33,9 @@ def problems(clock: Clock, config: BrokerConfig) -> Iterator[OwnProblem]:
     ]
     if kept:
         days = sum(jump.length_ms for jump in clock.jumps) // _DAY_MS
-        today = date_of(clock.machine_ms)
         yield OwnProblem(
             "date-unconfirmed",
             f"keeps expired {', '.join(kept)}, because its date has skipped {days} days that no other node confirms",
-            f"if today is not {today} (UTC), correct the clock; otherwise run: tautolog cluster confirm-date {today}",
+            # It names no date, because an operator would paste a wrong one, too.
+            "if its clock is wrong, correct it; otherwise run with today's date: tautolog cluster confirm-date YYYY-MM-DD",
         )

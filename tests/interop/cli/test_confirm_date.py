@@ -42,6 +42,6 @@ def test_operator_confirms_the_date_after_a_long_downtime(tmp_path):
         wait_for(advice)
         assert "nothing was confirmed" in run("cluster confirm-date 2001-02-03", 1)
         assert "old" in run("consume orders")
-        run(re.search(r"tautolog (.+?) --bootstrap", advice())[1])
+        run(re.search(r"tautolog (.+?) --bootstrap", advice())[1].replace("YYYY-MM-DD", time.strftime("%Y-%m-%d")))
         wait_for(lambda: "old" not in command("consume", "orders", "--bootstrap", served.bootstrap)[1])
         assert not advice()

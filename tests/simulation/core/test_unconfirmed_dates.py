@@ -3,7 +3,6 @@
 import pytest
 
 from support.clusters.sim_lab import DAY_MS, Lab, commit, files, kinds, restart_with
-from tautolog.common.dates import date_of
 from tautolog.core import last_time
 from tautolog.core.configs.definitions import Resource
 from tautolog.core.quorum import notes
@@ -82,7 +81,7 @@ def test_nothing_expires_until_the_date_is_confirmed(count, while_down):
         assert {problem.kind for problem in problems} == WARNING
         for subject in remains():
             assert any(subject in problem.text for problem in problems)
-        assert problems[0].advice.endswith(f"tautolog cluster confirm-date {date_of(lab.broker.node.now.wall_ms)}")
+        assert problems[0].advice.endswith("tautolog cluster confirm-date YYYY-MM-DD")
         confirm(lab)
         assert not any(remains().values()), remains()
         assert not any(map(kinds, lab.brokers))

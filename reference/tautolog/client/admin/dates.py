@@ -9,7 +9,6 @@ from tautolog.client.admin import configs
 from tautolog.client.errors import Failed
 from tautolog.client.link import Link
 from tautolog.client.reading import quorum
-from tautolog.common.dates import date_of
 from tautolog.core.runtime.clock import CONFIRMED
 
 _HOUR_MS: Final = 3_600_000
@@ -20,9 +19,15 @@ _ZONES_HOURS: Final = (-12, 0, 14)
 def confirm(link: Link, today: date) -> None:
     """Raises `Failed` if the cluster has another date. Neither this machine's clock nor an old script can confirm one."""
     wall_ms = quorum.controller_time_ms(link)
-    if today not in {date_of(wall_ms + hours * _HOUR_MS) for hours in _ZONES_HOURS}:
+    if today not in {_date_of(wall_ms + hours * _HOUR_MS) for hours in _ZONES_HOURS}:
         raise Failed(
-            f"the date of {link.cluster} is {date_of(wall_ms)} (UTC), not {today}, so nothing was confirmed; "
+            f"the date of {link.cluster} is {_date_of(wall_ms)} (UTC), not {today}, so nothing was confirmed; "
             f"if today is {today}, correct the clocks of its machines"
         )
     configs.change_broker(link, None, {CONFIRMED: str(wall_ms)})
+
+
+def _date_of(wall_ms: int) -> date:
+    """The date in UTC, or the nearest one that Python has."""
+    ordinal = date(1970, 1, 1).toordinal() + wall_ms // (24 * _HOUR_MS)
+    return date.fromordinal(min(max(ordinal, 1), date.max.toordinal()))

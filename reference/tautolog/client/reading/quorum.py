@@ -38,7 +38,8 @@ def controller_time_ms(link: Link) -> int:
 
 def _described(link: Link) -> messages.DescribeQuorumResponse:
     topic = messages.DescribeQuorumRequestTopicData(METADATA_TOPIC, [messages.DescribeQuorumRequestPartitionData(0)])
-    answer = link.ask(link.to_controller(), DESCRIBE_QUORUM, messages.DescribeQuorumRequest([topic]))
+    request = messages.DescribeQuorumRequest([topic])
+    answer: messages.DescribeQuorumResponse = link.ask(link.to_controller(), DESCRIBE_QUORUM, request)
     if answer.error_code == ErrorCode.CLUSTER_AUTHORIZATION_FAILED:
         raise Forbidden(link.cluster.refusal("the description of the quorum", answer.error_code, None))
     if answer.error_code or answer.topics[0].partitions[0].error_code:
