@@ -10,14 +10,14 @@ from collections.abc import Iterator
 from typing import Final
 
 from tautolog.core.configs.broker import BrokerConfig
-from tautolog.core.runtime.clock import Check, Clock
+from tautolog.core.runtime.clock import Clock, ExpiryCheck
 from tautolog.core.runtime.problems import OwnProblem
 
 _DAY_MS: Final = 86_400_000
 _CHECKS: Final = {
-    Check.LOGS: ("records or producer ids", "log.retention.check.interval.ms"),
-    Check.OFFSETS: ("committed offsets", "offsets.retention.check.interval.ms"),
-    Check.TRANSACTIONAL_IDS: ("transactional ids", "transaction.remove.expired.transaction.cleanup.interval.ms"),
+    ExpiryCheck.LOGS: ("records or producer ids", "log.retention.check.interval.ms"),
+    ExpiryCheck.OFFSETS: ("committed offsets", "offsets.retention.check.interval.ms"),
+    ExpiryCheck.TRANSACTIONAL_IDS: ("transactional ids", "transaction.remove.expired.transaction.cleanup.interval.ms"),
 }
 """What each check removes, and the config with its interval."""
 

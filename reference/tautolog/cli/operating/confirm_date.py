@@ -18,7 +18,7 @@ from tautolog.client.link import CHANGE_MS, connect
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON document.")
 @cluster_options
 def confirm_date(today: datetime, *, cluster: Cluster, as_json: bool) -> None:
-    """Confirm today's date, so that retention counts the days that the brokers have skipped.
+    """Confirm today's date after a long downtime.
 
     A broker cannot tell a long downtime from a clock that is wrong. So if its date jumps by over three days and no other
     node confirms that, those days do not count in the age of records, offsets and ids. After this command they do, and

@@ -29,7 +29,7 @@ from tautolog.core.groups.share.group import ShareGroup
 from tautolog.core.groups.table import Groups
 from tautolog.core.metadata.image import Topic
 from tautolog.core.metadata.publisher import Metadata
-from tautolog.core.runtime.clock import Check
+from tautolog.core.runtime.clock import ExpiryCheck
 from tautolog.core.runtime.jumps import Expiry
 from tautolog.core.runtime.protections import Protection
 from tautolog.core.runtime.reloading import Part
@@ -472,7 +472,7 @@ class Offsets:
 
     def _overdue(self, group: Group, positions: list[TopicPartition], since_ms: int | None) -> list[TopicPartition]:
         retention_ms = self._config.get_int("offsets.retention.minutes") * 60_000
-        expiry = self._runtime.clock.expiry(Check.OFFSETS)
+        expiry = self._runtime.clock.expiry(ExpiryCheck.OFFSETS)
         return [
             (topic, partition)
             for topic, partition in positions

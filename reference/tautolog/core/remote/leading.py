@@ -36,7 +36,7 @@ from tautolog.core.remote.slots import Slot, Slots
 from tautolog.core.remote.tasks import LONGEST_BACKOFF_MS, Task
 from tautolog.core.remote.upkeep import Upkeep
 from tautolog.core.remote.uploads import Copies, Upload, share_of
-from tautolog.core.runtime.clock import Check
+from tautolog.core.runtime.clock import ExpiryCheck
 from tautolog.core.runtime.ports import StorageError
 from tautolog.core.runtime.protections import Protection
 from tautolog.core.runtime.runtime import Runtime
@@ -152,7 +152,8 @@ class Leading:
         """Ask for a later start offset, if there is a reason. Raises `StorageError`."""
         partition, log = self.partition, self.partition.log
         if "expiry" not in self._tasks and continues_remote(partition):
-            retained = yield from policy.retained_from(log, partition.remote, self._runtime.clock.expiry(Check.LOGS))
+            expiry = self._runtime.clock.expiry(ExpiryCheck.LOGS)
+            retained = yield from policy.retained_from(log, partition.remote, expiry)
             start_offset = log.start_offset if partition.remote.start_offset < 0 else partition.remote.start_offset
             if start_offset < retained <= log.high_watermark:
                 self._begin_expiry(retained)

@@ -26,7 +26,7 @@ from tautolog.core.remote.port import ObjectStore
 from tautolog.core.remote.rate import RateLimit
 from tautolog.core.remote.segments import EpochStart, RemoteSegment
 from tautolog.core.remote.tasks import Task
-from tautolog.core.runtime.clock import Check
+from tautolog.core.runtime.clock import ExpiryCheck
 from tautolog.core.runtime.ports import StorageError
 from tautolog.core.runtime.runtime import Runtime
 from tautolog.core.runtime.slices import Work
@@ -200,7 +200,7 @@ class Upload:
     def _encoding_producers(self, end_offset: int) -> Steps[bytes]:
         producers = self._producers
         producers.forget_before(end_offset)  # the index has the aborted transactions
-        expiry = self._copies.runtime.clock.expiry(Check.LOGS)
+        expiry = self._copies.runtime.clock.expiry(ExpiryCheck.LOGS)
         yield from producers.expiring(expiry, self._log.config.producer_id_expiration_ms)
         yield from producers.encoding()
         return producers.encode()

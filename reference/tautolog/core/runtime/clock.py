@@ -57,7 +57,7 @@ class Doubt(Enum):
     NOT_COMPARED = "not compared"
 
 
-class Check(Enum):
+class ExpiryCheck(Enum):
     """A periodic check that removes what has expired."""
 
     LOGS = auto()
@@ -99,7 +99,7 @@ class Clock:
         self._since_ms = 0
         self._long_jumps: Jumps = ()
         self._confirmed_ms = BEFORE_ALL_MS
-        self._holds: dict[Check, tuple[int, int]] = {}
+        self._holds: dict[ExpiryCheck, tuple[int, int]] = {}
         """When each check has last kept something because of a jump, and when that expires, in monotonic time."""
         self._jump: tuple[int, int] | None = None
         """The new offset, and the monotonic time since which it holds."""
@@ -148,7 +148,7 @@ class Clock:
         """The time of day for an expiry that loses nothing, such as that of a local copy. Others use `expiry`."""
         return self._now().wall_ms if self.may_expire else BEFORE_ALL_MS
 
-    def expiry(self, check: Check) -> Expiry:
+    def expiry(self, check: ExpiryCheck) -> Expiry:
         """Return the measure of ages for a deletion."""
         return Expiry(self.expiry_ms, self.jumps, partial(self._note_hold, check))
 
@@ -160,14 +160,14 @@ class Clock:
             return self._long_jumps
         return bounded([*self._long_jumps, Jump(self._steady_ms + self._offset_ms, length_ms)])
 
-    def holds_back(self, check: Check, *, within_ms: int) -> bool:
+    def holds_back(self, check: ExpiryCheck, *, within_ms: int) -> bool:
         """Whether a check has recently kept something because of a jump, which has not expired since."""
         if check not in self._holds or not self._long_jumps:
             return False
         noted_ms, until_ms = self._holds[check]
         return self._own.monotonic_ms < min(noted_ms + within_ms, until_ms)
 
-    def _note_hold(self, check: Check, remaining_ms: int) -> None:
+    def _note_hold(self, check: ExpiryCheck, remaining_ms: int) -> None:
         now_ms = self._own.monotonic_ms
         _, until_ms = self._holds.get(check, (0, now_ms))
         self._holds[check] = now_ms, max(until_ms, now_ms + remaining_ms)

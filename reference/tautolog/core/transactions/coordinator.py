@@ -30,7 +30,7 @@ from tautolog.core.metadata.names import TRANSACTIONS_TOPIC
 from tautolog.core.metadata.publisher import Changes, Metadata
 from tautolog.core.partition.replicas import Replicas
 from tautolog.core.producer_ids import ProducerIds
-from tautolog.core.runtime.clock import Check
+from tautolog.core.runtime.clock import ExpiryCheck
 from tautolog.core.runtime.node import Durable
 from tautolog.core.runtime.protections import Protection
 from tautolog.core.runtime.reloading import Part
@@ -496,7 +496,7 @@ class TransactionCoordinator:
 
     def _expiring(self) -> Work:
         """Remove transactional ids that were not used for `transactional.id.expiration.ms`. After a failure, the next round does."""
-        expiry = self._runtime.clock.expiry(Check.TRANSACTIONAL_IDS)
+        expiry = self._runtime.clock.expiry(ExpiryCheck.TRANSACTIONAL_IDS)
         expiration_ms = self._config.get_int("transactional.id.expiration.ms")
         for name in list(self.transactions):
             yield ENTRY

@@ -9,7 +9,7 @@ from tautolog.core.coordinator.backlog import RETRY_MS
 from tautolog.core.groups.classic.group import ClassicGroup, GroupState
 from tautolog.core.groups.group import Group
 from tautolog.core.groups.share.group import ShareGroup
-from tautolog.core.runtime.clock import Check
+from tautolog.core.runtime.clock import ExpiryCheck
 from tautolog.core.transactions.transaction import DECIDED, State, Transaction
 from tautolog.invariants.observer import Due
 from tautolog.invariants.progress.facts import Facts
@@ -46,7 +46,7 @@ def _unused_transactional_id_expires(name: str, transaction: Transaction, facts:
     """An id that has been unused for `transactional.id.expiration.ms` is removed by the next cleanup."""
     if transaction.state is State.ONGOING or transaction.state in DECIDED:
         return  # its transaction has not ended yet
-    unused_ms = facts.node.broker.clock.expiry(Check.TRANSACTIONAL_IDS).age_ms(transaction.updated_ms)
+    unused_ms = facts.node.broker.clock.expiry(ExpiryCheck.TRANSACTIONAL_IDS).age_ms(transaction.updated_ms)
     if unused_ms > facts.max_config("transactional.id.expiration.ms"):
         limit_ms = facts.max_config("transaction.remove.expired.transaction.cleanup.interval.ms")
         yield f"{_described(name, transaction)} does not expire", limit_ms

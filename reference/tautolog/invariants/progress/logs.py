@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from tautolog.core.partition.produce.flushes import NEVER
-from tautolog.core.runtime.clock import Check
+from tautolog.core.runtime.clock import ExpiryCheck
 from tautolog.invariants.observer import Due, Replica
 from tautolog.invariants.progress.facts import Facts
 
@@ -62,7 +62,7 @@ def _first_segment_has_expired(replica: Replica) -> bool:
     newest_ms = max(entry.batch.max_timestamp for entry in entries)
     if is_active or not deletes_by_time or newest_ms < 0:
         return False
-    return 0 <= config.retention_ms < broker.clock.expiry(Check.LOGS).age_ms(newest_ms)
+    return 0 <= config.retention_ms < broker.clock.expiry(ExpiryCheck.LOGS).age_ms(newest_ms)
 
 
 def _tiering_holds(replica: Replica, end: int) -> bool:

@@ -25,7 +25,7 @@ from tautolog.core.log.log import Log
 from tautolog.core.metadata import names
 from tautolog.core.partition.partition import Partition
 from tautolog.core.partition.storage.permits import Permit, Permits
-from tautolog.core.runtime.clock import Check
+from tautolog.core.runtime.clock import ExpiryCheck
 from tautolog.core.runtime.jumps import NO_EXPIRY
 from tautolog.core.runtime.node import Durable
 from tautolog.core.runtime.ports import StorageError
@@ -122,7 +122,7 @@ class Maintenance:
     def _finding_expired(self, partition: Partition, expired: list[tuple[Permit, Due]], log: Log) -> Work:
         """Add to `expired` what the configs allow to delete. What depends on no config is done at once, even without a controller."""
         yield from self._retaining(partition, Due(NO_EXPIRY, log.start_offset), log)
-        permit, expiry = Permit.of(partition), self._runtime.clock.expiry(Check.LOGS)
+        permit, expiry = Permit.of(partition), self._runtime.clock.expiry(ExpiryCheck.LOGS)
         offset = yield from log.retention.finding_expired(expiry if self._deletes_by_time(partition) else NO_EXPIRY)
         has_idle = yield from log.producers.finding_idle(expiry, log.config.producer_id_expiration_ms)
         if offset > log.start_offset or has_idle:
@@ -148,7 +148,7 @@ class Maintenance:
         emptied = log.start_offset == log.end_offset and log.segments and log.segments[-1].size
         if emptied and not partition.truncating and not log.config.remote_storage_enable:
             log.local.roll(runtime.now)  # else the last segment would stay until the next append
-        led, expiry = partition.leads, runtime.clock.expiry(Check.LOGS).at_most(due.expiry.now_ms)
+        led, expiry = partition.leads, runtime.clock.expiry(ExpiryCheck.LOGS).at_most(due.expiry.now_ms)
         for cost in log.retention.retaining(runtime.now, expiry, by_time=by_time, below=due.end_offset):
             yield cost
             if led and not partition.leads:
@@ -202,7 +202,7 @@ class Maintenance:
             runtime = self._runtime
             self._cleaner_may_expire = runtime.clock.may_expire
             # A round also runs while the clock is in doubt. `_cleaning` then lets it remove nothing by age.
-            expiry = runtime.clock.expiry(Check.LOGS)._replace(now_ms=runtime.now.wall_ms)
+            expiry = runtime.clock.expiry(ExpiryCheck.LOGS)._replace(now_ms=runtime.now.wall_ms)
             self._uncleaned.extend(
                 (Permit.of(partition), Due(expiry, _cleanable_below(partition.log)))
                 for partition in self._partitions.values()

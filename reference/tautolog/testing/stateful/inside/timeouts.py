@@ -38,7 +38,7 @@ from tautolog.core.groups.epoch_member import MemberState
 from tautolog.core.metadata import disks
 from tautolog.core.partition.leader.session import FollowerSession
 from tautolog.core.partition.partition import Partition
-from tautolog.core.runtime.clock import Check
+from tautolog.core.runtime.clock import ExpiryCheck
 from tautolog.core.transactions.transaction import DECIDED
 from tautolog.invariants.coordinators.fences import HEARTBEATS
 from tautolog.invariants.observer import Asked, Node, Observer, Replica, Rule
@@ -271,7 +271,9 @@ def _of_preferred_leaders(node: Node) -> Iterator[Owed]:
 def _of_producers(replica: Replica) -> Iterator[Owed]:
     broker, log = replica.node.broker, replica.log
     for producer_id, known in log.producers.producers.items():
-        is_idle = broker.clock.expiry(Check.LOGS).age_ms(known.last_timestamp) >= log.config.producer_id_expiration_ms
+        is_idle = (
+            broker.clock.expiry(ExpiryCheck.LOGS).age_ms(known.last_timestamp) >= log.config.producer_id_expiration_ms
+        )
         if is_idle and known.current_txn_first_offset < 0:
             limit_ms = broker.config.get_int("log.retention.check.interval.ms") + CALLS_MS
             yield Owed(f"{replica.name} keeps the expired producer {producer_id}", limit_ms, replica)
