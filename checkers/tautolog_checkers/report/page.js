@@ -312,6 +312,7 @@
       if (stop < view.from || call[i] > view.to || (view.process >= 0 && scene.process[i] !== view.process)) continue;
       inside.push(r); low = Math.min(low, p.offset[r]); high = Math.max(high, p.offset[r] + p.count[r]);
     }
+    if (!inside.length) $("gridtitle").textContent += view.process < 0 ? ": none in this range" : ": none of this lane in this range";
     if (low > high) { low = 0; high = 1; }
     const rim = Math.max(1, (high - low) * 0.04); low -= rim; high += rim;
     if (view.near && view.near[0] === k) [, low, high] = view.near;
@@ -470,6 +471,7 @@
     list(finding);
     view.marked = new Map(inOrder.map((i, number) => [i, number + 1]));
     view.key = key; $("key").value = key;
+    if (inOrder.some((i) => scene.process[i] !== view.process)) $("process").value = view.process = -1;  // a lane would hide them
     view.named = offsets; view.near = null;
     const k = Math.max(key, 0), runs = inOrder.flatMap((i) => runsOf.get(i) || []).filter((run) => run[0] === k);
     const wanted = offsets.length ? offsets : runs.map(([, r]) => parts[k].offset[r]);
@@ -482,6 +484,27 @@
     const margin = Math.max((to - from) * 0.12, timed ? size / 50 : 10);
     look(from - margin, to + margin);
   };
+  // A lane may have nothing in the present range, partition or offsets. Then the view moves to what it has.
+  const showLane = (lane) => {
+    view.process = lane;
+    if (lane < 0) return draw();
+    const isInRange = (i) => end[i] >= view.from && call[i] <= view.to;
+    const shownKey = () => Math.max(view.key, 0);
+    const runsIn = (i) => (runsOf.get(i) || []).filter(([k]) => k === shownKey());
+    const withRecords = rows[lane].filter((i) => runsOf.has(i));
+    if (withRecords.length && !withRecords.some((i) => runsIn(i).length)) $("key").value = view.key = runsOf.get(withRecords[0])[0][0];
+    const wanted = withRecords.length ? withRecords.filter((i) => runsIn(i).length) : rows[lane];
+    const isNear = ([k, r]) => k === view.near[0] && parts[k].offset[r] < view.near[2] && parts[k].offset[r] + parts[k].count[r] - 1 > view.near[1];
+    if (view.near && !wanted.some((i) => isInRange(i) && runsIn(i).some(isNear))) view.near = null;
+    if (!wanted.length || wanted.some(isInRange)) return draw();
+    const from = call[wanted[0]], to = Math.min(end[wanted.at(-1)], size), margin = (to - from) * 0.05 + tick;
+    look(from - margin, to + margin);
+  };
+  // The list of anomalies can be longer than the screen, and a narrow screen has it below the drawing.
+  const reveal = () => {
+    const chosen = $("chosen"), drawing = document.querySelector("canvas:not([hidden])");
+    if (chosen.getBoundingClientRect().top < 0 || drawing.getBoundingClientRect().top > innerHeight - 100) chosen.scrollIntoView();
+  };
   const witness = () => show(scene.headline.operations.length || !scene.classes.length ? scene.headline : scene.classes[0].findings[0]);
   $("in").onclick = () => zoom(0.6); $("out").onclick = () => zoom(1.6);
   $("left").onclick = () => pan(-0.4); $("right").onclick = () => pan(0.4);
@@ -490,7 +513,7 @@
   $("witness").hidden = !scene.headline.operations.length && !scene.classes.length;
   $("axis").onchange = (e) => { useAxis(e.target.value === "time" && Boolean(seconds)); witness(); };
   $("key").onchange = (e) => { view.key = Number(e.target.value); view.near = null; draw(); };
-  $("process").onchange = (e) => { view.process = Number(e.target.value); draw(); };
+  $("process").onchange = (e) => showLane(Number(e.target.value));
   $("anomaly").onchange = (e) => {
     view.anomaly = e.target.value;
     for (const section of document.querySelectorAll("section[data-class]")) section.hidden = view.anomaly !== "" && section.dataset.class !== view.anomaly;
@@ -501,7 +524,7 @@
     const found = scene.classes.find((c) => c.name === section.dataset.class);
     section.querySelectorAll("button[data-finding]").forEach((button, number) => {
       const finding = Object.assign(found.findings[number], { button, name: found.name });
-      button.onclick = () => show(finding);
+      button.onclick = () => { show(finding); reveal(); };
     });
   });
   addEventListener("keydown", (e) => {

@@ -6,7 +6,7 @@ import re
 import pytest
 from benchmarks.histories import write_kafka
 
-from support.browser import in_browser
+from support.browser import in_browser, open_tab
 from support.sizes import size
 from tautolog_checkers import check_history
 from tautolog_checkers.files import Options, check_loaded
@@ -244,3 +244,53 @@ def test_every_control_works_without_errors(make, tmp_path):
     text = render_page(events, check_history(events, certificate=True), "every control")
     shown = in_browser(tmp_path, text.replace("</body>", EVERYTHING + "</body>"))
     assert "of " in re.search(r'<output id="range">(.*?)</output>', shown).group(1)
+
+
+def two_partitions():
+    """An early producer writes to partition 0. Much later, another one loses many records of partition 1."""
+    events = []
+
+    def add(process, f, asked, result):
+        for kind, value in (("invoke", asked), ("ok", result)):
+            events.append(Event(len(events), process, kind, f, [value], 1_000_000 * len(events)))
+
+    for offset in range(100):
+        add(
+            "early" if offset < 20 else "middle", "send", ["send", 0, f"a{offset}"], ["send", 0, [offset, f"a{offset}"]]
+        )
+    for offset in range(100):
+        add("late", "send", ["send", 1, f"b{offset}"], ["send", 1, [offset, f"b{offset}"]])
+    for offsets in ([0, 20], [20, 10], [50, 99]):
+        add("reader", "poll", ["poll"], ["poll", {"1": [[offset, f"b{offset}"] for offset in offsets]}])
+    return History(events)
+
+
+@pytest.fixture
+def tab(tmp_path):
+    events = two_partitions()
+    file = tmp_path / "page.html"
+    file.write_text(render_page(events, check_history(events)), encoding="utf-8")
+    with open_tab(tmp_path / "profile") as opened:
+        opened.visit(file.as_uri(), " s of ")  # the script has drawn its first range
+        yield opened
+        assert opened.errors == []
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("width", [1200, 700])
+def test_click_low_in_the_list_leaves_the_drawing_in_sight(tab, width):
+    tab.resize(width, 400)
+    tab.run("const last = [...document.querySelectorAll('[data-finding]')].at(-1); last.scrollIntoView(); last.click()")
+    assert -1 < tab.run("document.getElementById('chosen').getBoundingClientRect().top") < 400
+    assert 0 < tab.run("document.querySelector('canvas').getBoundingClientRect().top") < 400
+
+
+@pytest.mark.slow
+def test_chosen_lane_is_drawn_and_hides_no_anomaly(tab):
+    tab.run("""const lane = document.getElementById("process");
+        lane.selectedIndex = [...lane.options].findIndex((option) => option.text.includes("early"));
+        lane.dispatchEvent(new Event("change"))""")
+    tab.shows("The records of partition 0\n")
+    assert tab.run("document.getElementById('range').textContent").startswith("0.0000 s")
+    tab.run("document.querySelector('[data-finding]').click()")
+    assert tab.run("lane.selectedOptions[0].text") == "every lane"
