@@ -268,13 +268,14 @@ class TestGroup:
         group = f"g-{orders}"
         shell.ok("consume", orders, "--group", group, "--partition", 0)
         assert f"{group}\tEmpty\t" in shell.ok("group", "list")
-        assert shell.ok("group", "describe", group) == f"{group}\t{orders}\t0\t3\t3\t0\t-\n"
+        described = f"{group}\t{orders}\t0\t3\t3\t0\t-\n{group}\t{orders}\t1\t-\t2\t2\t-\n"
+        assert shell.ok("group", "describe", group) == described
         dry = shell.ok("group", "reset", group, "--topic", orders, "--to", "earliest", "--dry-run")
         assert dry == f"{orders}\t0\t3\t0\n{orders}\t1\t-\t0\n"
-        assert shell.ok("group", "describe", group) == f"{group}\t{orders}\t0\t3\t3\t0\t-\n"
+        assert shell.ok("group", "describe", group) == described
         assert shell.ok("group", "reset", group, "--topic", f"{orders}:0", "--to", 1) == f"{orders}\t0\t3\t1\n"
         (document,) = json.loads(shell.ok("group", "describe", group, "--json"))
-        (partition,) = document["partitions"]
+        partition, _ = document["partitions"]
         assert (document["state"], partition["committed"], partition["lag"]) == ("Empty", 1, 2)
         assert shell.ok("consume", orders, "--group", group, "--partition", 0) == "v2\nv4\n"
         assert shell.ok("group", "delete", group) == f"deleted group {group}\n"
