@@ -106,8 +106,11 @@ def test_console_shows_a_worker_and_says_when_its_store_is_down(broker, tmp_path
 
         async with running(worker):
             await until(is_reported)
-            with console("--bootstrap", broker.bootstrap, "--store", unreachable) as other:
-                return await asyncio.to_thread(ask, other, "workers")
+            return await asyncio.to_thread(ask_without_store)  # a blocked loop would cost the worker its membership
+
+    def ask_without_store():
+        with console("--bootstrap", broker.bootstrap, "--store", unreachable) as other:
+            return ask(other, "workers")
 
     with ExitStack() as stack:
         if kind == "redis":
