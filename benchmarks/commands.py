@@ -25,7 +25,7 @@ import time
 import urllib.request
 from collections.abc import Callable, Iterable
 from contextlib import ExitStack, suppress
-from functools import cache, cached_property
+from functools import cache, cached_property, partial
 from pathlib import Path
 from typing import NamedTuple
 
@@ -232,14 +232,25 @@ def restore(bench: Bench, count: int, *, ours: bool) -> float:
     return bench.writing(line, topic, count)
 
 
-def redrive(bench: Bench, count: int, *, ours: bool) -> float:
-    source = bench.topic(keyed(count))
+def dead_letters(bench: Bench, source: str, count: int) -> str:
     about = {"topic": source, "partition": "0", "group": "shop", "delivery.count": "6", "message": "ValueError: no"}
     letters = (
         record | {"headers": {f"__dlq.errors.{name}": text for name, text in (about | {"offset": str(offset)}).items()}}
         for offset, record in enumerate(keyed(count))
     )
-    dead = bench.topic(letters, name=f"{source}.dead")
+    return bench.topic(letters, name=f"{source}.dead")
+
+
+def list_letters(bench: Bench, count: int, *, ours: bool, as_json: bool = False) -> float:
+    dead = bench.once(("letters", count), lambda: dead_letters(bench, bench.name(), count))
+    if ours:
+        return bench.printing(f"tautolog dead-letters list {dead}" + (" --json" if as_json else ""), count)
+    return bench.printing(f"kcat -C -e -t {dead} " + ("-J" if as_json else r"-f '%p\t%o\t%k\t%h\n'"), count)
+
+
+def redrive(bench: Bench, count: int, *, ours: bool) -> float:
+    source = bench.topic(keyed(count))
+    dead = dead_letters(bench, source, count)
     line = f"kcat -C -e -K '|' -t {dead} | kcat -P -K '|' -t {source}"
     return bench.writing(f"tautolog dead-letters redrive {dead} --all 2> errors" if ours else line, source, 2 * count)
 
@@ -313,6 +324,8 @@ LOADS = {
     "consume-json": Load("`consume --json`", "`kcat -J`", consume_json),
     "backup": Load("`backup`", "`kcat -J`, gzip", backup),
     "restore": Load("`restore`", "gzip, kcat", restore),
+    "letters": Load("`dead-letters list`", "kcat with headers", list_letters, 0.5),
+    "letters-json": Load("`dead-letters list --json`", "`kcat -J`", partial(list_letters, as_json=True), 0.5),
     "redrive": Load("`dead-letters redrive`", "kcat twice", redrive, 0.25),
     "search": Load("the console's search", "kcat, grep", search, 2.5),
     "compaction": Load("compaction in the broker", "", compaction, 2.5),

@@ -28,6 +28,8 @@ NOTHING = "-"
 """Printed for a missing value."""
 STATUS_SECONDS = 10.0
 """The time between two lines of progress, if standard error is no terminal."""
+CHUNK_CHARACTERS = 1 << 16
+_PLAIN_TYPES = frozenset({str, int})
 
 
 def line(text: str = "", *, err: bool = False) -> None:
@@ -99,13 +101,36 @@ def show(
         show_json([dict(zip(columns, row, strict=True)) for row in rows])
         return
     if not sys.stdout.isatty():
-        for row in rows:
-            click.echo("\t".join(escaped(_text(value)) for value in row))
+        many_lines(map(_line_of, rows))
         return
     terminal = console()
     if title is not None:
         terminal.print(title)
     terminal.print(table(columns, rows))
+
+
+def _line_of(row: Sequence[Any]) -> str:
+    texts = [f"{value}" if value and type(value) in _PLAIN_TYPES else _text(value) for value in row]
+    if not "".join(texts).isprintable():
+        texts = [escaped(text) for text in texts]
+    return "\t".join(texts) + "\n"
+
+
+def many_lines(texts: Iterable[str]) -> None:
+    """Print lines that are escaped and have their line breaks. They share system calls, and an error loses none."""
+    waiting: list[str] = []
+    size = 0
+    try:
+        for text in texts:
+            waiting.append(text)
+            size += len(text)
+            if size >= CHUNK_CHARACTERS:
+                chunk = "".join(waiting)
+                waiting.clear()
+                size = 0
+                click.echo(chunk, nl=False)
+    finally:
+        click.echo("".join(waiting), nl=False)
 
 
 def console(*, stderr: bool = False) -> Console:

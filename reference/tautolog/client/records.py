@@ -10,6 +10,7 @@ import base64
 import json
 import re
 from collections.abc import Callable, Mapping, Sequence
+from functools import lru_cache
 from json.encoder import encode_basestring
 from typing import Any, Final, NamedTuple
 
@@ -125,23 +126,45 @@ def to_json(record: Any, fields: Mapping[str, str] | None = None) -> bytes:
 
     `fields` are texts of JSON, which replace the key or the value, or follow the fields of the record.
     """
-    fields = dict(fields or ())
-    key = fields.pop("key", None) or _as_json(record.key)
-    value = fields.pop("value", None) or _as_json(record.value)
+    if not fields:
+        return json_line(record).encode()
+    more = "".join([f', "{name}": {text}' for name, text in fields.items() if name not in {"key", "value"}])
+    return json_line(record, more, fields.get("key"), fields.get("value")).encode()
+
+
+def json_line(record: Any, more: str = "", key: str | None = None, value: str | None = None) -> str:
+    """The text of `to_json`. `more` has further members, each after a comma."""
+    key = key or _as_json(record.key)
+    value = value or _as_json(record.value)
     headers = _headers_as_json(record.headers) if record.headers else "{}"
-    more = "".join([f', "{name}": {text}' for name, text in fields.items()]) if fields else ""
     # `json.dumps` would take four times as long.
-    line = (
+    return escaped_json(
         f'{{"topic": {encode_basestring(record.topic)}, "partition": {record.partition}, "offset": {record.offset}, '
         f'"timestamp": {record.timestamp}, "key": {key}, "value": {value}, "headers": {headers}{more}}}\n'
     )
-    return escaped_json(line).encode()
 
 
 def _headers_as_json(headers: Sequence[tuple[str, bytes | None]]) -> str:
-    if len(dict(headers)) == len(headers):
+    by_name = dict(headers)
+    if len(by_name) == len(headers):
+        if text := _texts_as_json(by_name):
+            return text
         return f"{{{', '.join([f'{encode_basestring(name)}: {_as_json(value)}' for name, value in headers])}}}"
     return f"[{', '.join([f'[{encode_basestring(name)}, {_as_json(value)}]' for name, value in headers])}]"
+
+
+def _texts_as_json(headers: Mapping[str, Any]) -> str | None:
+    """Encode all headers without a step of Python for each. Return None if a value is null, or no UTF-8."""
+    try:
+        return _template(tuple(headers)) % tuple(map(encode_basestring, map(bytes.decode, headers.values())))
+    except (TypeError, UnicodeDecodeError):
+        return None
+
+
+@lru_cache(maxsize=16)
+def _template(names: tuple[str, ...]) -> str:
+    members = [encode_basestring(name).replace("%", "%%") + ": %s" for name in names]
+    return f"{{{', '.join(members)}}}"
 
 
 def _as_json(data: bytes | None) -> str:

@@ -17,6 +17,7 @@ from tautolog.client import batches
 from tautolog.client.cluster import TIMEOUT_SECONDS, is_temporary
 from tautolog.client.errors import ClientError, Failed, InvalidInput, Warn
 from tautolog.client.fetch import FetchPosition, FetchStep
+from tautolog.client.header_layouts import HeaderLayouts
 from tautolog.client.link import Link, Unanswered, Unsupported
 from tautolog.client.protocol import EARLIEST
 from tautolog.client.reading import partitions
@@ -57,6 +58,7 @@ class Fetched(NamedTuple):
 
 _new_fetched: Final = partial(tuple.__new__, Fetched)
 """Takes a third of the time of `Fetched(...)`."""
+_LAYOUTS: Final = HeaderLayouts()
 
 
 class Gaps:
@@ -359,7 +361,7 @@ def _batches(data: PartitionData) -> Iterator[tuple[int, int, int, Iterator[Reco
         batch = parse(buffer, start)
         if not check(buffer, start, batch):
             raise RecordsError("its checksum is wrong")
-        yield from batch_records(buffer, batch)
+        yield from batch_records(buffer, batch, _LAYOUTS.read_headers)
 
     try:
         for start, stop, magic, offset, end, epoch, _, visible in batches.split(

@@ -6,7 +6,7 @@ the same bytes as Kafka's producers.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from typing import Final, NamedTuple, TypeAlias
 
 from tautolog.protocol.messages._base import Buffer
@@ -186,8 +186,10 @@ def all_fields(buffer: Buffer, batch: Batch) -> Iterator[Fields]:
         raise RecordsError(f"a batch of {batch.record_count} records has {limit - position} bytes left over")
 
 
-def batch_records(buffer: Buffer, batch: Batch) -> Iterator[Record]:
-    """The records of the batch at `batch.position`."""
+def batch_records(
+    buffer: Buffer, batch: Batch, read_headers: Callable[[Buffer, int, int, int], Headers] = read_headers
+) -> Iterator[Record]:
+    """The records of the batch at `batch.position`. A caller may bring a faster `read_headers`."""
     buffer, batch = unpacked(buffer, batch)
     base_offset, base_timestamp = batch.base_offset, batch.base_timestamp
     append_time = batch.max_timestamp if batch.log_append_time else None
