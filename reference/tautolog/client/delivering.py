@@ -88,6 +88,8 @@ class Deliverer:
         self._violations = managed.LastingRefusals(time.monotonic)
         self._uncompressed: set[str] = set()
         """The topics that have refused a compressed batch."""
+        self._needs_zstd: set[PartitionQueue] = set()
+        """The queues whose next record is too large with gzip. Its first producer may have used zstd."""
         self._metadata_expires = time.monotonic() + settings.metadata_max_age
 
     def look_up(self, topic: str, *, create: bool) -> bool:
@@ -213,6 +215,8 @@ class Deliverer:
             self._settle(queue, results.get((queue.topic, queue.number)), began)
 
     def _codec(self, queue: PartitionQueue) -> Codec:
+        if queue in self._needs_zstd:
+            return Codec.zstd
         return Codec.uncompressed if queue.topic in self._uncompressed else self._settings.codec
 
     def _may_be_too_large(self, leader: int, size: int, error: ResponseLost) -> bool:
@@ -235,8 +239,12 @@ class Deliverer:
             self._retry(queue, "the response lacks a partition", began)
             return
         code = result.error_code
+        self._needs_zstd.discard(queue)
         if code in managed.REFUSES_COMPRESSION and queue.codec != Codec.uncompressed:
             self._leave_compression(queue, result)
+        elif code == ErrorCode.MESSAGE_TOO_LARGE and self._may_try_zstd(queue):
+            self._needs_zstd.add(queue)
+            queue.undo_batch()
         elif code in _FINAL:
             self._give_up(queue, self._refusal(queue.topic, code, result.error_message))
         elif code == ErrorCode.POLICY_VIOLATION and self._may_be_throttled(queue, began):
@@ -252,6 +260,9 @@ class Deliverer:
             if code in partition_queue.FORGOTTEN and self._settings.is_idempotent:
                 self._producer = None  # even if it is another one, it may come from the same earlier cluster
             self._retry(queue, name_of_code(code), began)
+
+    def _may_try_zstd(self, queue: PartitionQueue) -> bool:
+        return queue.codec == Codec.gzip and not queue.can_split and not self._settings.is_codec_required
 
     def _leave_compression(self, queue: PartitionQueue, result: PartitionProduceResponse) -> None:
         if self._settings.is_codec_required:

@@ -84,7 +84,7 @@ class _Source:
         return Verdict(self._naming_replaced(redrive, original))
 
     def _naming_replaced(self, redrive: Redrive, original: Original) -> Redrive:
-        if not self._may_be_compacted:
+        if not self._may_be_compacted or redrive.message.partition is None:
             return redrive
         headers = [*redrive.message.headers, (REPLACES, b"%d" % self._later.last_offset(original))]
         return redrive._replace(message=redrive.message._replace(headers=headers))
@@ -127,11 +127,11 @@ class Round:
 
 
 def _original(redrive: Redrive) -> Original | None:
-    """Nothing supersedes a message without a key, one whose partition is gone, or a tick, which has its own period."""
+    """Nothing supersedes a message without a key, or a tick, which has its own period."""
     letter, message = redrive
-    if message.key is None or message.partition is None or is_topic_of_schedule(letter.group, letter.source):
+    if message.key is None or is_topic_of_schedule(letter.group, letter.source):
         return None
-    return Original(message.partition, letter.offset, message.key, message.value)
+    return Original(letter.partition, letter.offset, message.key, message.value)
 
 
 def rounds(link: Link, redrives: Iterable[Redrive], choice: Choice, progress: Progress) -> Iterator[Round]:
