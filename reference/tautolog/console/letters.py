@@ -9,9 +9,9 @@ from typing import Final
 from tautolog.client.cluster import Cluster
 from tautolog.client.dead_letter import DeadLetterRecord
 from tautolog.client.errors import Failed
-from tautolog.client.letters.marking import marker
+from tautolog.client.letters.marking import marker, why_not_discarded
 from tautolog.client.letters.sending_back import Round, Verdict, send_back
-from tautolog.client.letters.states import DISCARDED, OPEN, Place, StateReader
+from tautolog.client.letters.states import DISCARDED, OPEN, StateReader
 from tautolog.client.link import CHANGE_MS, Link, connect
 from tautolog.client.reading.search import whole
 from tautolog.client.reading.totals import Row
@@ -63,6 +63,8 @@ def discard(cluster: Cluster, asked: Row) -> Row:
     topic = fields.text(asked, "topic")
     with connect(cluster, CHANGE_MS) as link:
         letters = _letters(link, asked, DISCARDED)
+        for problem in filter(None, map(why_not_discarded, letters)):
+            raise Failed(f"nothing was discarded: {problem}")
         _log.info("console: %s discards %d dead letters of %r", asked["visitor"], len(letters), topic)
         with marker(link, topic, DISCARDED) as marks:
             for letter in letters:
@@ -74,21 +76,25 @@ def discard(cluster: Cluster, asked: Row) -> Row:
 
 
 def _letters(link: Link, asked: Row, participle: str) -> list[DeadLetterRecord]:
-    """Read the letters again, so that the page cannot choose their content. Without `again`, each must be open."""
+    """Read the letters again, so that the page cannot choose their content.
+
+    Each must still have the `state` that the question has named, which is by default open.
+    """
     topic = fields.text(asked, "topic")
     places = {(partition, offset) for partition, offset in fields.rows(asked, "places", 2)}
     states = StateReader(topic).catch_up(link)
     letters = [
         letter
         for record in whole(link, topic, places)
-        if (letter := DeadLetterRecord.of(record, states.of(Place.of(record.partition, record))))
+        if (letter := DeadLetterRecord.of_any_tool(topic, record, states.of_record))
     ]
     advice = f"nothing was {participle}; reload the page, and select them again"
     if len(letters) < len(places):
         raise Failed(f"{topic} has only {len(letters)} of these {len(places)} dead letters: {advice}")
+    shown = fields.text(asked, "state") or OPEN
     for letter in letters:
-        if letter.state != OPEN and not fields.flag(asked, "again"):
-            raise Failed(f"{letter.place} is already {letter.state}: {advice}")
+        if letter.state != shown:
+            raise Failed(f"{letter.place} is now {letter.state}: {advice}")
     return letters
 
 

@@ -1,13 +1,13 @@
 """Counts the open letters of each dead-letter topic, for the page and for the gauge `tautolog_dead_letters_open`.
 
-Offsets alone cannot tell: a topic also has the markers of transactions, aborted letters and other records. So each
-letter is read once, and only when somebody asks. A large topic takes several requests, and is unknown until then.
+Offsets alone cannot tell: a topic also has the markers of transactions, and aborted letters. So each letter is read
+once, and only when somebody asks. A large topic takes several requests, and is unknown until then. Each record counts,
+whichever tool has written it. An open transaction hides the letters after it, so it makes the number unknown, too.
 """
 
 from __future__ import annotations
 
 import math
-import re
 import threading
 import time
 from collections import deque
@@ -19,19 +19,22 @@ from prometheus_client.registry import Collector
 
 from tautolog.client import positions
 from tautolog.client.cluster import Cluster
-from tautolog.client.dead_letter import DeadLetterRecord
+from tautolog.client.dead_letter import is_dead_letter_topic
 from tautolog.client.errors import ClientError, Failed
-from tautolog.client.letters.states import DISCARDED, REDRIVEN, SUFFIX, Place, StateReader, States
+from tautolog.client.letters.states import DISCARDED, REDRIVEN, Place, StateReader, States
 from tautolog.client.link import Link, connect
 from tautolog.client.protocol import EARLIEST, LATEST
 from tautolog.client.reading import partitions
-from tautolog.client.reading.fetching import TopicReader
+from tautolog.client.reading.fetching import TopicReader, hidden_by_transaction
 from tautolog.client.reading.totals import Row
 from tautolog.protocol.topic_partition import TopicPartition
 
-NAMES: Final = re.compile(r"(^|[._-])(dead|dlq|dlt|dead_?letters?)($|[._-])", re.IGNORECASE)
 SECONDS: Final = 3.0
 """After this time, a request reads only once more from each topic. Prometheus waits for ten seconds by default."""
+TRANSACTION_SECONDS: Final = 0.5
+"""How long a count waits for the transactions that are open at its start. Those of a worker end within moments."""
+MAX_OPEN: Final = 1_000_000
+"""The count stops here, because each open letter needs memory, and a busy topic may have such a name by chance."""
 
 
 class _Count:
@@ -47,10 +50,8 @@ class _Count:
 
     def count(self, link: Link, leaders: dict[TopicPartition, int], deadline: float) -> int:
         """Raises `ClientError` if the number is unknown."""
-        starts = positions.by_index(partitions.offsets(link, leaders, EARLIEST))
-        ends = positions.by_index(partitions.offsets(link, leaders, LATEST, committed=True))
-        if not len(starts) == len(ends) == len(leaders):
-            raise Failed("the leader of a partition is not responding")
+        starts = _offsets(link, leaders, EARLIEST)
+        ends = self._stable_ends(link, leaders, deadline)
         states = self._marks.catch_up(link)
         was_truncated = any(ends.get(index, 0) < position for index, position in self._positions.items())
         if states is not self._states or was_truncated:
@@ -59,7 +60,23 @@ class _Count:
             self._positions.clear()
         self._forget(states, starts)
         self._read(link, states, starts, ends, deadline)
+        return self._total()
+
+    def _total(self) -> int:
         return sum(map(len, self._open.values()))
+
+    def _stable_ends(self, link: Link, leaders: dict[TopicPartition, int], deadline: float) -> dict[int, int]:
+        """Return the ends of the partitions, once no transaction before them is open."""
+        ends = _offsets(link, leaders, LATEST)
+        deadline = min(deadline, time.monotonic() + TRANSACTION_SECONDS)
+        while True:
+            stable = _offsets(link, leaders, LATEST, committed=True)
+            hidden = {index: offset for index, offset in stable.items() if offset < ends[index]}
+            if not hidden:
+                return stable
+            if time.monotonic() > deadline:
+                raise Failed(hidden_by_transaction(self._name, hidden))
+            time.sleep(TRANSACTION_SECONDS / 5)
 
     def _forget(self, states: States, starts: dict[int, int]) -> None:
         """Drop the letters that have got a mark, or that retention has deleted."""
@@ -79,12 +96,21 @@ class _Count:
         self._positions = {index: max(start, self._positions.get(index, 0)) for index, start in starts.items()}
         reader.positions = self._positions  # the reader advances them, also if it fails later
         while reader.unfinished():
+            if self._total() > MAX_OPEN:
+                raise Failed(f"it has more than {MAX_OPEN:,} open letters")
             for record in reader.poll():
                 place = Place.of(record.partition, record)
-                if _is_open(states, place) and DeadLetterRecord.of(record):
+                if _is_open(states, place):
                     self._open.setdefault(record.partition, deque()).append(place)
             if time.monotonic() > deadline and reader.unfinished():
                 raise Failed("the console is still counting")
+
+
+def _offsets(link: Link, leaders: dict[TopicPartition, int], which: int, *, committed: bool = False) -> dict[int, int]:
+    offsets = partitions.offsets(link, leaders, which, committed=committed)
+    if len(offsets) < len(leaders):
+        raise Failed("the leader of a partition is not responding")
+    return positions.by_index(offsets)
 
 
 def _is_open(states: States, place: Place) -> bool:
@@ -106,7 +132,7 @@ class OpenLetters(Collector):
             deadline = time.monotonic() + SECONDS
             leaders: dict[str, dict[TopicPartition, int]] = {}
             for partition, leader in partitions.leaders(link.metadata()).items():
-                if NAMES.search(partition[0]) and not partition[0].endswith(SUFFIX):
+                if is_dead_letter_topic(partition[0]):
                     leaders.setdefault(partition[0], {})[partition] = leader
             self._topics = {name: self._topics.get(name) or _Count(name) for name in sorted(leaders)}
             counts: dict[str, Row] = {}

@@ -130,7 +130,7 @@ def _header(text: str) -> tuple[str, bytes | None] | None:
 
 
 def _record(found: Found, states: _LetterStates) -> Row:
-    letter = DeadLetterRecord.of(found)
+    letter = DeadLetterRecord.of_any_tool(found.topic, found)
     document: Row = json.loads(records.to_json(found)) if letter is None else letter.document() | states.of(found)
     decoded = {part: one._asdict() for part, one in found.decoded}
     return document | {"size": found.size, "cut": found.cut, "decoded": decoded}

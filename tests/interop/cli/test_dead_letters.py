@@ -34,12 +34,12 @@ def letter(number, reason, **more):
 
 @pytest.fixture
 def topics(shell, tmp_path):
-    """A topic and its dead-letter topic: three dead letters in partition 0, two in partition 1, and another record."""
+    """A topic and its dead-letter topic: three dead letters in partition 0, two in partition 1, and a foreign one."""
     source = tmp_path.name  # unique, also if the test runs again
     for name in (source, f"{source}.dead"):
         shell("topic", "create", name, "--partitions", 2)
     lines = [letter(number, "timeout" if number % 3 else "no such customer") for number in range(5)]
-    lines.append({"value": "no dead letter", "partition": 1})
+    lines.append({"value": "without headers", "partition": 1})
     text = "\n".join(map(json.dumps, lines)).replace("SOURCE", source)
     shell("produce", f"{source}.dead", "--json", stdin=text)
     return source, f"{source}.dead"
@@ -69,7 +69,7 @@ def consumed(shell, topic):
 def test_list_names_source_and_reason(shell, topics):
     source, dead = topics
     lines = sorted(shell("dead-letters", "list", dead).splitlines())
-    assert len(lines) == 5
+    assert len(lines) == 6
     assert lines[0].split("\t") == ["0", "0", f"{source}:0:100", "billing", "6", "k0", "no such customer", "open"]
 
 
@@ -102,7 +102,7 @@ def test_show_prints_value_and_headers(shell, topics):
 @pytest.mark.quick
 def test_redriven_message_has_its_key_headers_and_id(shell, topics):
     source, dead = topics
-    shell("dead-letters", "redrive", dead, "--all")
+    assert "1 dead letter of" in shell("dead-letters", "redrive", dead, "--all", code=1)
     found = consumed(shell, source)
     assert [(one["key"], one["value"], one["partition"]) for one in found] == [
         (f"k{n}", f"v{n}", n % 2) for n in range(5)
@@ -120,7 +120,7 @@ def test_redrive_one_message_or_a_selection(shell, topics):
 
 def test_dry_run_sends_nothing(shell, topics):
     source, dead = topics
-    assert len(shell("dead-letters", "redrive", dead, "--all", "--dry-run").splitlines()) == 5
+    assert len(shell("dead-letters", "redrive", dead, "--filter", "group=billing", "--dry-run").splitlines()) == 5
     assert consumed(shell, source) == []
 
 

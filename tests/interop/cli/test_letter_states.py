@@ -14,6 +14,7 @@ from support.wire.raw_client import RawClient
 from tautolog.cli.main import tautolog
 from tautolog.client.cluster import Cluster
 from tautolog.client.letters import marking, sending_back, superseding
+from tautolog.console import open_letters
 from tautolog.protocol.records.record import Record
 
 
@@ -31,10 +32,15 @@ def shop(served, tmp_path):
         assert result.exit_code == code, (result.output, result.exception)
         return result.output
 
-    def put(key, value):
+    def put(key, value, timestamp=1):
         offset = client.end_offset(source)
-        write(client, source, [Record(0, 1, key, value, [])])
+        write(client, source, [Record(0, timestamp, key, value, [])])
         return offset
+
+    def put_in_second_partition(key, value, timestamp):
+        line = json.dumps({"key": key, "value": value, "partition": 1, "timestamp": timestamp})
+        result = CliRunner().invoke(tautolog, ["produce", source, "--json", "--bootstrap", served.bootstrap], line)
+        assert result.exit_code == 0, result.output
 
     def bury(key, value, offset, timestamp=1):
         about = {"topic": source, "partition": 0, "offset": offset, "group": "g"}
@@ -50,6 +56,7 @@ def shop(served, tmp_path):
             client=client,
             run=run,
             put=put,
+            put_in_second_partition=put_in_second_partition,
             bury=bury,
             fail=lambda key, value: bury(key, value, put(key, value)),
             compact=lambda: run("topic", "alter", source, "--config", "cleanup.policy=compact"),
@@ -186,6 +193,40 @@ def test_compacted_topic_keeps_its_newer_value(shop):
     assert shop.values()[5:] == ["5", "4"]
 
 
+@pytest.mark.quick
+def test_later_record_in_another_partition_supersedes_a_letter(shop):
+    shop.compact()
+    shop.run("topic", "alter", shop.source, "--partitions", 2)
+    for key, value, timestamp in (("older", "0", 40), ("later", "2", 20), ("same", "1", 60), ("deleted", None, 60)):
+        shop.put_in_second_partition(key, value, timestamp)
+    for key, timestamp in ((b"later", 10), (b"older", 50), (b"same", 50), (b"deleted", 50)):
+        shop.bury(key, b"1", shop.put(key, b"1", timestamp), timestamp=100)
+    output = shop.letters("redrive", "--all", code=1)
+    assert f"{shop.dead}:0:0 is skipped: {shop.source}:1:1 is a later record" in output
+    assert shop.states() == ["open", "redriven", "redriven", "open"]
+
+
+def test_later_record_before_the_first_letter_of_another_partition_is_found(shop):
+    shop.run("topic", "alter", shop.source, "--partitions", 2)
+    shop.put_in_second_partition("order", "placed", 10)
+    shop.put(b"order", b"cancelled", 20)
+    shop.bury(b"other", b"1", shop.put(b"other", b"1", 30))
+    about = {"topic": shop.source.encode(), "partition": b"1", "offset": b"0"}
+    headers = [(f"__dlq.errors.{name}", text) for name, text in about.items()]
+    write(shop.client, shop.dead, [Record(0, 40, b"order", b"placed", headers)])
+    assert f":0:1 is superseded: {shop.source}:0:0 is a later" in shop.letters("redrive", "--all", "--dry-run")
+
+
+def test_any_record_in_another_partition_may_be_later_than_a_deleted_message(shop):
+    shop.compact()
+    shop.run("topic", "alter", shop.source, "--partitions", 2)
+    shop.bury(b"tea", b"4", shop.put(b"tea", b"4", 10), timestamp=100)
+    shop.put_in_second_partition("tea", "5", 20)
+    shop.run("topic", "alter", shop.source, "--config", "cleanup.policy=compact,delete")
+    shop.run("topic", "delete-records", shop.source, "--before", "latest", "--partition", 0)
+    assert f"{shop.source}:1:0 may be a later record" in shop.letters("redrive", "--all", code=1)
+
+
 def test_key_whose_tombstone_is_gone_stays_deleted(shop):
     shop.compact()
     shop.bury(b"tea", b"4", shop.put(b"in place of the compacted records", b""))
@@ -205,15 +246,19 @@ def test_open_transaction_hides_no_later_record(shop, served):
 
 
 @pytest.mark.parametrize(("fresh_seconds", "finding"), [(0, "is skipped"), (math.inf, "has overtaken")])
-def test_record_that_arrives_during_the_redrive_is_noticed(shop, monkeypatch, fresh_seconds, finding):
+@pytest.mark.parametrize("partition", ["same", "new"])
+def test_record_that_arrives_during_the_redrive_is_noticed(shop, monkeypatch, fresh_seconds, finding, partition):
     shop.compact()
     shop.fail(b"tea", b"4")
     catch_up, later = superseding.LaterRecords.catch_up, [b"5"]
 
     def catch_up_and_write(*arguments):
         catch_up(*arguments)
-        if later:
+        if later and partition == "same":
             shop.put(b"tea", later.pop())
+        elif later:
+            shop.run("topic", "alter", shop.source, "--partitions", 2)
+            shop.put_in_second_partition("tea", later.pop().decode(), 2)
 
     monkeypatch.setattr(superseding.LaterRecords, "catch_up", catch_up_and_write)
     monkeypatch.setattr(sending_back, "FRESH_SECONDS", fresh_seconds)
@@ -286,20 +331,81 @@ def test_console_shows_changes_and_counts_the_states(shop, served):
     for name in (b"a", b"b", b"c"):
         shop.fail(name, name)
     shop.put(b"a", b"later")
-    write(shop.client, shop.dead, [Record(0, 1, None, b"no letter", [])])
     assert gauge() == 3
     assert "is superseded" in change("redrive", 0, dry_run=True)[1]["notes"][0]
     assert (change("discard", 0)[0], change("redrive", 1)[0], gauge()) == (200, 200, 1)
-    assert "is already discarded" in change("redrive", 0)[1]["error"]
+    assert "is now discarded" in change("redrive", 0)[1]["error"]
+    assert "is now redriven" in change("redrive", 1, state="discarded")[1]["error"]
+    assert "is already redriven" in change("discard", 1, state="redriven")[1]["error"]
     listed = ask(url, "records", topic=shop.dead, start="earliest")[1]["records"]
-    assert [record.get("state") for record in listed] == ["discarded", "redriven", "open", None]
+    assert [record.get("state") for record in listed] == ["discarded", "redriven", "open"]
     assert [record["key"] for record in ask(url, "records", topic=shop.dead, state="open")[1]["records"]] == ["c"]
     rows = {row["topic"]: row["open"] for row in ask(url, "dead-letters")[1]["topics"]}
     assert (rows[shop.dead], f"{shop.dead}.state" in rows) == (1, False)
     shop.compact()
-    assert "an old value could replace" in change("redrive", 0, again=True)[1]["error"]
+    assert "an old value could replace" in change("redrive", 0, state="discarded")[1]["error"]
     shop.run("topic", "delete-records", shop.dead, "--before", "latest")
     assert gauge() == 0
+
+
+def test_discard_does_not_relabel_a_redriven_letter(shop):
+    shop.fail(b"a", b"a")
+    shop.letters("redrive", "--all")
+    assert "is already redriven" in shop.letters("discard", "--offset", 0, code=1)
+    assert shop.states() == ["redriven"]
+
+
+@pytest.mark.quick
+def test_letters_of_other_tools_are_open_until_they_are_discarded(shop, served):
+    url = console_url(served)
+    spring = {"original-topic": b"pay", "original-partition": (2).to_bytes(4), "original-offset": (48).to_bytes(8)}
+    spring["exception-message"] = b"no such card"
+    connect = {"topic": b"sink", "partition": b"1", "offset": b"7", "exception.message": b"no JSON"}
+    for prefix, headers in (("kafka_dlt-", spring), ("__connect.errors.", connect), ("", {})):
+        write(shop.client, shop.dead, [Record(0, 1, b"k", b"v", [(prefix + name, headers[name]) for name in headers])])
+    assert scrape(url.rstrip("/"))["tautolog_dead_letters_open", shop.dead] == 3
+    assert shop.letters("list").splitlines() == [
+        "0\t0\tpay:2:48\t-\t-\tk\tno such card\topen",
+        "0\t1\tsink:1:7\t-\t-\tk\tno JSON\topen",
+        "0\t2\t-\t-\t-\tk\t-\topen",
+    ]
+    shown = ask(url, "records", topic=shop.dead, state="open")[1]["records"]
+    assert [(record["state"], record["foreign"]) for record in shown] == [("open", True)] * 3
+    assert shop.letters("redrive", "--all", code=1).count("the dead letter of another tool") == 3
+    assert ask(url, "discard", topic=shop.dead, places=[[0, 2]])[0] == 200
+    assert "discarded 2 dead letters" in shop.letters("discard", "--all")
+    assert scrape(url.rstrip("/"))["tautolog_dead_letters_open", shop.dead] == 0
+
+
+def test_records_of_another_topic_are_no_letters(shop):
+    shop.put(b"a", b"a")
+    assert "skipped 1 record" in shop.run("dead-letters", "list", shop.source)
+
+
+def test_count_is_unknown_behind_an_open_transaction(shop, served):
+    def row():
+        return next(row for row in ask(console_url(served), "dead-letters")[1]["topics"] if row["topic"] == shop.dead)
+
+    with Cluster(served.bootstrap, {}).producer(transactional_id=shop.source) as producer:
+        producer.init_transactions()
+        producer.begin_transaction()
+        producer.send(shop.dead, b"aborted").get()
+        shop.fail(b"a", b"a")
+        assert math.isnan(scrape(console_url(served).rstrip("/"))["tautolog_dead_letters_open", shop.dead])
+        assert "an open transaction hides" in row()["why"]
+        producer.abort_transaction()
+    wait_for(lambda: row()["open"] == 1)
+
+
+def test_count_stops_at_its_limit_until_letters_are_discarded(shop, served, monkeypatch):
+    monkeypatch.setattr(open_letters, "MAX_OPEN", 1)
+    counter = open_letters.OpenLetters(Cluster(served.bootstrap, {}))
+    for name in (b"a", b"b", b"c"):
+        shop.fail(name, name)
+        count = counter.counts()[shop.dead]
+    assert count == {"open": None, "why": "it has more than 1 open letters"}
+    shop.letters("discard", "--filter", "key=[ab]")
+    assert counter.counts()[shop.dead] == {"open": 1}
 
 
 def test_redrive_without_the_right_to_store_states_sends_nothing(serve, tmp_path):

@@ -79,6 +79,38 @@ def test_keyboard_alone_searches_and_redrives(tab, served, url):
     assert tab.run("document.querySelector('summary .badge').textContent") == "redriven"
     tab.run("document.querySelector('summary').click()")
     tab.shows("Attempts")
+    assert "Discard" not in tab.run("document.querySelector('.record').innerText")
+    click(tab, "Redrive again")
+    tab.shows("Redrive 1 redriven dead letter?")
+    tab.shows("other consumers get the message twice")
+
+
+def test_question_names_the_state_of_a_discarded_letter(tab, served, url):
+    with RawClient(served.address) as client:
+        for name in ("asked", "asked.dead"):
+            client.create(name)
+        write(client, "asked.dead", [Record(0, 7, b"k", b"v", [("__dlq.errors.topic", b"asked"), *DEAD[1:]])])
+    tab.visit(f"{url}#dead-letters?name=asked.dead", "1 record found")
+    tab.run("document.querySelector('summary').click()")
+    tab.shows("Attempts")
+    click(tab, "Discard")
+    tab.shows("Nothing is deleted")
+    click(tab, "Discard")
+    tab.shows("Discarded 1 dead letter")
+    click(tab, "Redrive")
+    tab.shows("This letter was discarded")
+    click(tab, "Redrive")
+    tab.shows("Redrove 1 message to asked")
+
+
+def test_letter_of_another_tool_can_only_be_discarded(tab, served, url):
+    with RawClient(served.address) as client:
+        client.create("sink-dlq")
+        write(client, "sink-dlq", [Record(0, 7, b"k", b"v", [])])
+    tab.visit(f"{url}#dead-letters?name=sink-dlq&state=open", "1 record found")
+    tab.run("document.querySelector('summary').click()")
+    tab.shows("only with the tool that has written this letter")
+    assert tab.run("[...document.querySelectorAll('.record button:not([hidden])')][0].textContent") == "Discard"
     click(tab, "Discard")
     tab.shows("Nothing is deleted")
     click(tab, "Discard")

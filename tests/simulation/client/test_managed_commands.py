@@ -111,7 +111,6 @@ def test_restore_meets_all_limits_and_leaves_a_shorter_retention_to_the_user(wor
 @calm
 def test_daily_commands_work_on_event_hubs(world, monkeypatch):
     limits = event_hubs(world, monkeypatch)
-    limits.max_retention_ms = math.inf
     run = Commands(world.kafka(1))
     for topic in ("orders", "orders.dead"):
         run.ok("topic", "create", topic)

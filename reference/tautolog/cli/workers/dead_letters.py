@@ -21,7 +21,7 @@ from tautolog.cli.remote import cluster_options
 from tautolog.client.cluster import Cluster
 from tautolog.client.dead_letter import DeadLetterRecord
 from tautolog.client.errors import Failed
-from tautolog.client.letters.marking import marker
+from tautolog.client.letters.marking import marker, why_not_discarded
 from tautolog.client.letters.sending_back import Choice, Sent, Verdict, rounds, send_back
 from tautolog.client.letters.states import DISCARDED, OPEN, STATES
 from tautolog.client.link import CHANGE_MS, connect
@@ -91,11 +91,11 @@ def list_(topic: str, *, cluster: Cluster, selected: LetterSelection, as_json: b
     redriven or discarded.
     """
     found = selected.read(cluster, topic)
-    if not as_json:
-        printing.show(COLUMNS, (letter.row() for letter in found))
-        return
-    for letter in found:
-        printing.json_line(letter.document())
+    with rare_collections():
+        if as_json:
+            printing.many_lines(map(DeadLetterRecord.json_line, found))
+        else:
+            printing.show(COLUMNS, map(DeadLetterRecord.row, found))
 
 
 @dead_letters.command()
@@ -197,14 +197,19 @@ def discard(
     """Mark dead letters in TOPIC as discarded, so that `redrive --all` leaves them out.
 
     Nothing is deleted: `redrive --state discarded` can still send them. --all and --filter take only open letters,
-    unless --state is given.
+    unless --state is given. A letter that was redriven keeps that state.
     """
     _choose_states(selected, "discard", everything=everything)
     number = 0
+    refused = 0
     letters = selected.read(cluster, topic)
     with connect(cluster, CHANGE_MS) as link, marker(link, topic, DISCARDED) as marks:
         for letter in letters:
             number += 1
+            if problem := why_not_discarded(letter):
+                printing.problem(problem)
+                refused += 1
+                continue
             if not dry_run:
                 marks.prepare()
                 marks.add(letter)
@@ -216,8 +221,11 @@ def discard(
         _say_none(selected, topic, err=as_json or dry_run)
     elif not as_json and not dry_run:
         printing.line(f"discarded {printing.count(marks.marked, 'dead letter')} of {topic}")
-    if conflicts := marks.conflicts():
-        raise Failed("; ".join(conflicts))
+    failures = marks.conflicts()
+    if refused:
+        failures.append(f"{printing.count(refused, 'dead letter')} of {topic} cannot be discarded")
+    if failures:
+        raise Failed("; ".join(failures))
 
 
 def _choose_states(selected: LetterSelection, verb: str, *, everything: bool) -> None:

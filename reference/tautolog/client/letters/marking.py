@@ -10,23 +10,25 @@ from __future__ import annotations
 import math
 import time
 from collections import Counter
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from typing import Final
 
-from tautolog.client import inheritance, sending
-from tautolog.client.admin import configs, topics
-from tautolog.client.dead_letter import DeadLetterRecord
-from tautolog.client.errors import Failed
+from tautolog.client import inheritance, managed, sending
+from tautolog.client.admin import topics
+from tautolog.client.dead_letter import STATE_SUFFIX, DeadLetterRecord
+from tautolog.client.errors import Failed, RefusedConfig
 from tautolog.client.letters.states import (
     DISCARDED,
     REDRIVEN,
-    SUFFIX,
+    RETENTION,
     Place,
     StateReader,
     acl_advice,
     empty_mark,
+    limit_of,
     marks,
+    visible_configs,
 )
 from tautolog.client.link import Link
 from tautolog.client.reading.partitions import of_topic
@@ -40,6 +42,13 @@ FRESH_SECONDS: Final = 0.2
 """Before a letter is sent, the marks are read again if the last read is older than this."""
 MAX_NAMED: Final = 10
 KEPT: Final = {inheritance.CLEANUP: "delete", **inheritance.FOR_EVER}
+
+
+def why_not_discarded(letter: DeadLetterRecord) -> str | None:
+    """A discard takes no message back. Its mark would only hide that the letter was sent."""
+    if letter.state == REDRIVEN:
+        return f"{letter.place} is already redriven, and a discard cannot take its message back"
+    return None
 
 
 @contextmanager
@@ -65,7 +74,7 @@ class Marker:
         self._link = link
         self._sender = sender
         self._topic = topic
-        self._state_topic = topic + SUFFIX
+        self._state_topic = topic + STATE_SUFFIX
         self._state = state
         self._topic_id = of_topic(link, topic).topic_id.hex()
         self._is_prepared = False
@@ -170,35 +179,45 @@ class Marker:
     def _create(self) -> None:
         """The marks are as safe as the letters, because a letter that loses its mark is redriven again."""
         replicas = len(of_topic(self._link, self._topic).partitions[0].replica_nodes)
-        known = self._configs(self._topic)
+        known = visible_configs(self._link, self._topic)
         values = {name: config.value for name, config in known.items() if config.value is not None}
         own = [name for name in values if known[name].source == "topic"]
         safety = inheritance.inherited([inheritance.Source(replicas, values or None, own)])
-        try:
-            topics.create_topic(
-                self._link, self._state_topic, 1, safety.replicas, safety.assumed | safety.needed | KEPT
-            )
-        except Failed:
-            if self._is_missing():  # or else another operator was faster
-                raise
+        attempts = _attempts(safety.assumed | safety.needed | KEPT, values.get(RETENTION))
+        for attempt in attempts:
+            try:
+                topics.create_topic(self._link, self._state_topic, 1, safety.replicas, attempt)
+            except Failed as error:
+                if isinstance(error, RefusedConfig) and attempt is not attempts[-1]:
+                    continue
+                if self._is_missing():  # or else another operator was faster
+                    raise
+            return
 
     def _check_retention(self) -> None:
         """Someone else may have created the topic. A discarded letter must not outlive its mark."""
-        of_marks = self._configs(self._state_topic)
-        kept_ms = _limit(of_marks, "retention.ms")
-        outlives_letters = kept_ms == math.inf or kept_ms > _limit(self._configs(self._topic), "retention.ms")
-        if not outlives_letters or _limit(of_marks, "retention.bytes") < math.inf:
-            options = " ".join(f"--config {name}={value}" for name, value in KEPT.items())
+        of_marks = visible_configs(self._link, self._state_topic)
+        of_letters = visible_configs(self._link, self._topic)
+        needed = {}
+        if RETENTION in of_letters and limit_of(of_marks, RETENTION) < limit_of(of_letters, RETENTION):
+            needed[RETENTION] = of_letters[RETENTION].value
+        if limit_of(of_marks, "retention.bytes") < math.inf:
+            needed["retention.bytes"] = "-1"
+        if needed:
+            options = " ".join(f"--config {name}={value}" for name, value in needed.items())
             raise Failed(f"its retention would delete them; run: tautolog topic alter {self._state_topic} {options}")
 
-    def _configs(self, topic: str) -> dict[str, configs.Config]:
-        """The configs of a topic, or none if the user may not see them."""
-        try:
-            return configs.of_topics(self._link, [topic]).get(topic, {})
-        except Failed:
-            return {}
 
+def _attempts(wanted: dict[str, str], letters_ms: str | None) -> list[dict[str, str]]:
+    """The configs to try for the marks. The cluster has allowed the retention of the letters, so none is shorter.
 
-def _limit(known: Mapping[str, configs.Config], name: str) -> float:
-    value = int(known[name].value or -1) if name in known else -1
-    return math.inf if value < 0 else value
+    >>> [configs[RETENTION] for configs in _attempts(KEPT, "2592000000")]
+    ['-1', '7776000000', '2592000000']
+    """
+    attempts = list(managed.with_shorter_retentions(wanted))
+    if letters_ms is None:
+        return attempts
+    if int(letters_ms) < 0:
+        return [wanted]
+    longer = [attempt for attempt in attempts if not 0 <= int(attempt[RETENTION]) <= int(letters_ms)]
+    return [*longer, wanted | {RETENTION: letters_ms}]

@@ -1,6 +1,7 @@
 """Knows whether a dead letter is open, redriven or discarded. The states of the letters in `DEAD` are in `DEAD.state`.
 
-That topic has one partition, and keeps its records for ever. Each record is a *mark*, which gives some letters a state:
+That topic has one partition, and keeps its records for ever if the cluster allows that. Each record is a *mark*, which
+gives some letters a state:
 
     {"topic_id": "5f…", "partition": 0, "state": "redriven", "offsets": [[3, 5], [9, 10]], "max_timestamp": 17…}
 
@@ -18,6 +19,10 @@ would be open is unknown if any other topic has later marks of letters that are 
 discarded there. That is so after a second restore of one backup, and for a letter without this header, which comes from
 an object store or an old backup.
 
+With a maximum retention, both topics may keep their records equally long. A mark is younger than its letter, but Kafka
+deletes whole segments, so the letter can still outlive it. Once marks have expired, a letter without one is therefore
+unknown if it is older than their retention.
+
 Workers never use the topic, so they need no permission for it. The metadata of a group's offsets would overflow with a
 few hundred marks, and marks in `DEAD` itself would reach its handlers.
 """
@@ -25,15 +30,18 @@ few hundred marks, and marks in `DEAD` itself would reach its handlers.
 from __future__ import annotations
 
 import json
+import math
 import re
+import time
 from bisect import bisect_left, bisect_right
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from functools import cache
 from operator import attrgetter
 from typing import Any, Final, NamedTuple
 
-from tautolog.client import positions
-from tautolog.client.dead_letter import SAVED_STATE, UNKNOWN, DeadLetterRecord
+from tautolog.client import managed, positions
+from tautolog.client.admin import configs
+from tautolog.client.dead_letter import SAVED_STATE, STATE_SUFFIX, UNKNOWN, DeadLetterRecord
 from tautolog.client.errors import ClientError, Failed
 from tautolog.client.link import Link
 from tautolog.client.reading.fetching import Fetched, TopicReader
@@ -44,7 +52,7 @@ OPEN: Final = "open"
 REDRIVEN: Final = "redriven"
 DISCARDED: Final = "discarded"
 STATES: Final = (OPEN, REDRIVEN, DISCARDED, UNKNOWN)
-SUFFIX: Final = ".state"
+RETENTION: Final = "retention.ms"
 MAX_RANGES: Final = 1000
 """A mark with this many ranges has at most 42 KB."""
 
@@ -117,17 +125,25 @@ class States:
         self.topic_id = topic_id
         self.newest_mark = 0
         """Its timestamp."""
+        self.expired_before: float = -math.inf
+        """A letter with an earlier timestamp may have had a mark that retention has deleted."""
         self._marked: dict[tuple[str, int], list[_Marked]] = {}
         """The ranges by topic id and partition. They are sorted, and do not overlap."""
         self._of_earlier: dict[int, dict[str, _Newest]] = {}
         """What the earlier topics have, by partition and topic id."""
+
+    def of_record(self, record: Any, saved: bytes | None) -> str:
+        """Return the state of a fetched letter. `saved` is its header from a backup."""
+        if not self._marked and not saved and record.timestamp >= self.expired_before:
+            return OPEN
+        return self.of(Place(record.partition, record.offset, record.timestamp, saved or b""))
 
     def of(self, place: Place) -> str:
         """Return the state of a letter."""
         if state := self._marked_as(self.topic_id, place):
             return state
         origin, known_until = None, -1
-        if saved := _SAVED.fullmatch(place.saved.decode(errors="replace")):
+        if place.saved and (saved := _SAVED.fullmatch(place.saved.decode(errors="replace"))):
             origin, known_until = saved[2], int(saved[4])
             state = self._marked_as(origin, place._replace(offset=int(saved[3]))) or saved[1]
             if state != OPEN:
@@ -135,7 +151,7 @@ class States:
         for topic_id, newest in self._of_earlier.get(place.partition, {}).items():
             if topic_id != origin and newest.mark > known_until and newest.letter >= place.timestamp:
                 return UNKNOWN
-        return OPEN
+        return UNKNOWN if place.timestamp < self.expired_before else OPEN
 
     def _marked_as(self, topic_id: str, place: Place) -> str | None:
         ranges = self._marked.get((topic_id, place.partition), ())
@@ -187,7 +203,9 @@ def _is_range(offsets: Any) -> bool:
 def acl_advice(topic: str) -> str:
     """Name the ACL for the states of a dead-letter topic."""
     operations = "--operation read --operation write --operation create"
-    return f"the user needs an ACL: tautolog acl add USER --topic {topic}{SUFFIX} {operations} (only read to list)"
+    return (
+        f"the user needs an ACL: tautolog acl add USER --topic {topic}{STATE_SUFFIX} {operations} (only read to list)"
+    )
 
 
 class StateReader:
@@ -202,7 +220,7 @@ class StateReader:
 
     def catch_up(self, link: Link) -> States:
         """Read to the last mark. Raises `Failed` if the states cannot be known."""
-        state_topic = self._topic + SUFFIX
+        state_topic = self._topic + STATE_SUFFIX
         topic_id = of_topic(link, self._topic).topic_id.hex()
         (metadata,) = link.retrying(lambda: link.metadata([state_topic])).topics
         if (topic_id, metadata.topic_id) != (self.states.topic_id, self._state_topic_id):
@@ -227,14 +245,36 @@ class StateReader:
             raise error
 
         starts, ends = positions.bounds(link, [(state_topic, 0)])
+        if starts[state_topic, 0] > self.position:
+            self._note_expiry(link, state_topic)
+            self.position = starts[state_topic, 0]
         reader = TopicReader(link, state_topic, positions.by_index(ends), committed=False, unreadable=fail)
-        for record in reader.read({0: max(self.position, starts[state_topic, 0])}):
+        for record in reader.read({0: self.position}):
             try:
                 self.states.add(record.value or b"", record.timestamp)
             except (ValueError, RecursionError):
                 place = f"{state_topic}:0:{record.offset}"
                 link.cluster.warn(f"skipped {place}, which is not the state of a dead letter")
             self.position = record.offset + 1
+
+    def _note_expiry(self, link: Link, state_topic: str) -> None:
+        known = visible_configs(link, state_topic)
+        kept_ms = limit_of(known, RETENTION) if RETENTION in known else min(managed.MAX_RETENTIONS_MS)
+        self.states.expired_before = max(self.states.expired_before, time.time() * 1000 - kept_ms)
+
+
+def visible_configs(link: Link, topic: str) -> dict[str, configs.Config]:
+    """The configs of a topic, or none if the user may not see them."""
+    try:
+        return configs.of_topics(link, [topic]).get(topic, {})
+    except Failed:
+        return {}
+
+
+def limit_of(known: Mapping[str, configs.Config], name: str) -> float:
+    """The value of a retention config. It is infinite if there is no limit, or if the config is not known."""
+    value = int(known[name].value or -1) if name in known else -1
+    return math.inf if value < 0 else value
 
 
 def states_or_none(link: Link, topic: str) -> States | None:

@@ -11,9 +11,9 @@ from attrs import Factory, define
 
 from tautolog.client import positions
 from tautolog.client.cluster import Cluster
-from tautolog.client.dead_letter import UNKNOWN, DeadLetterRecord
+from tautolog.client.dead_letter import UNKNOWN, DeadLetterRecord, unknown_state
 from tautolog.client.errors import Failed, InvalidInput
-from tautolog.client.letters.states import Place, StateReader, States, states_or_none
+from tautolog.client.letters.states import StateReader, States, states_or_none
 from tautolog.client.link import CHANGE_MS, Link, NotYet, connect
 from tautolog.client.protocol import LATEST
 from tautolog.client.reading.fetching import Gaps, TopicReader, hidden_by_transaction
@@ -85,27 +85,30 @@ class LetterSelection:
             self.gaps.report_hidden(hidden_by_transaction(hidden()[0][0], stops))
         return {partition: min(end, stable[partition]) for partition, end in ends.items()}
 
+    def _matches(self, letter: DeadLetterRecord) -> bool:
+        return all(fnmatchcase(letter.field(name), pattern) for name, pattern in self.filters.items())
+
     def _between(
         self, cluster: Cluster, topic: str, starts: dict[int, int], ends: dict[int, int], states: States | None
     ) -> Iterator[DeadLetterRecord]:
-        foreign = 0
+        others = 0
+        state_of = unknown_state if states is None else states.of_record
         with connect(cluster, CHANGE_MS) as link:
             fetcher = TopicReader(link, topic, ends, committed=True, unreadable=self.gaps.report)
             for record in fetcher.read(starts):
-                state = UNKNOWN if states is None else states.of(Place.of(record.partition, record))
-                letter = DeadLetterRecord.of(record, state)
+                letter = DeadLetterRecord.of_any_tool(topic, record, state_of)
                 if letter is None:
-                    foreign += 1
-                elif not all(fnmatchcase(letter.field(name), pattern) for name, pattern in self.filters.items()):
+                    others += 1
+                elif self.filters and not self._matches(letter):
                     continue
-                elif self.states and state not in self.states:
-                    self.passed_over[state] += 1
+                elif self.states and letter.state not in self.states:
+                    self.passed_over[letter.state] += 1
                 else:
                     yield letter
         if unknown := self.passed_over[UNKNOWN]:
             cluster.warn(
-                f"left out {count(unknown, 'restored letter')} of {topic} that may have been discarded or redriven: "
-                f"select them with --state {UNKNOWN}"
+                f"left out {count(unknown, 'letter')} of {topic} that may have been discarded or redriven "
+                f"before a restore or an expiry of the states: select them with --state {UNKNOWN}"
             )
-        if foreign:
-            cluster.warn(f"skipped {count(foreign, 'record')} of {topic} without dead-letter headers")
+        if others:
+            cluster.warn(f"skipped {count(others, 'record')} of {topic} without dead-letter headers")

@@ -431,7 +431,7 @@ def _headers_match(query: Query, record: Record) -> bool:
         if not values or (wanted_value is not None and wanted_value not in values):
             return False
     if query.reason or query.has_state is not None:
-        letter = dead_letter.DeadLetterRecord.of(record)
+        letter = dead_letter.DeadLetterRecord.of_any_tool(query.topic, record)
         return letter is not None and query.reason in letter.reason
     return True
 

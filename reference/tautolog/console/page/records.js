@@ -1,4 +1,4 @@
-// The browser for the records of a topic. A record with the headers of a dead letter can be redriven or discarded.
+// The browser for the records of a topic. A dead letter has a `state`, and can be redriven or discarded.
 
 import { ask, sentence } from "./api.js";
 import { address, badge, bytes, count, h, link, number } from "./parts.js";
@@ -87,14 +87,17 @@ function details(record, letterButtons) {
     ["Key", h("code", inline(content(record, "key")))],
     ["Size", [bytes(record.size), " ", cut && badge("only a part is shown", "warn")]],
     ...Object.entries(record.decoded).map(schemaRow),
-    ...(source ? [["Source", linkTo(source)], ["Group", link("group", { name: record.group })], ["Attempts", number(record.attempts)], ["Reason", record.reason]] : []),
+    ...(source ? [["Source", linkTo(source)]] : []),
+    ...(source && !record.foreign ? [["Group", link("group", { name: record.group })], ["Attempts", number(record.attempts)]] : []),
+    ...(source ? [["Reason", record.reason]] : []),
+    ...(record.foreign ? [["Redrive", "only with the tool that has written this letter"]] : []),
     ...(record.state_error ? [["State", h("span.warn", sentence(record.state_error))]] : []),
     ...(record.omitted ? [["Stub", `without ${record.omitted}: a redrive reads the message from its source`]] : []),
     ...headers.map(([name, data]) => [h("code", name), h("code", inline(data))]),
   ];
   const copied = h("span", { role: "status" });
   const copy = async () => { copied.replaceChildren("Copying…"); copied.replaceChildren(await copyValue(record)); };
-  const actions = [source && letterButtons?.(record), !!value && navigator.clipboard && h("button", { onclick: copy }, value.base64 ? "Copy as Base64" : "Copy value")];
+  const actions = [record.state && letterButtons?.(record), !!value && navigator.clipboard && h("button", { onclick: copy }, value.base64 ? "Copy as Base64" : "Copy value")];
   return h("div.record",
     h("pre", !value ? inline(value) : isText(value) ? pretty(value) : dump(raw(value))),
     h("div", h("dl", rows.map(([name, shown]) => [h("dt", name), h("dd", shown)])), h("div.actions", actions, copied)));
@@ -103,16 +106,17 @@ function details(record, letterButtons) {
 function showState(record, state) {
   record.state = state;
   record.stateBadge.replaceChildren(badge(state, STATE_TONES[state]), " ");
+  record.showButtons?.();
 }
 
 export function row(record, letterButtons) {
-  if (record.source) {
+  if (record.state) {
     record.stateBadge = h("span");
     showState(record, record.state);
   }
   const { error, registry_failed } = record.decoded.value ?? {};
   const mark = error && [registry_failed ? badge("registry failed", "warn") : badge("cannot be decoded", "bad"), " "];
-  const preview = h("span.mono", record.stateBadge, record.source && h("span.bad", `${record.reason.slice(0, 80) || "dead letter"} `), mark, inline(content(record, "value"), 200));
+  const preview = h("span.mono", record.stateBadge, record.state && h("span.bad", `${record.reason.slice(0, 80) || "dead letter"} `), mark, inline(content(record, "value"), 200));
   const cells = [h("span.mono.dim", moment(record.timestamp)), h("span.number", record.partition), h("span.number", record.offset), h("span.mono", inline(content(record, "key"), 100))];
   const node = h("details", h("summary.columns", cells, preview));
   node.addEventListener("toggle", () => node.append(details(record, letterButtons)), { once: true });
@@ -121,12 +125,26 @@ export function row(record, letterButtons) {
 
 /** Ask before a change of dead letters. */
 function confirmed(verb, letters, ...explanation) {
+  const { state } = letters[0];
+  const what = count(letters.length, state === "open" ? "dead letter" : `${state} dead letter`);
   const dialog = h("dialog", { "aria-label": verb },
-    h("h2", `${verb} ${count(letters.length, "dead letter")}?`), explanation,
+    h("h2", `${verb} ${what}?`), explanation,
     h("div.actions", h("button", { onclick: () => dialog.close() }, "Cancel"), h("button.primary", { onclick: () => dialog.close("yes") }, verb)));
   document.body.append(dialog);
   dialog.showModal();
   return new Promise((resolve) => { dialog.onclose = () => { dialog.remove(); resolve(dialog.returnValue === "yes"); }; });
+}
+
+const redriveVerb = ({ state }) => (state === "redriven" ? "Redrive again" : "Redrive");
+
+/** What a user must know before a change of a letter that is not open. */
+function stateWarning({ state }) {
+  const text = {
+    redriven: "This letter is already redriven. A worker skips it while it knows its id, but other consumers get the message twice.",
+    discarded: "This letter was discarded, so someone has decided that it must not run.",
+    unknown: "The state of this letter is unknown: it may already be redriven or discarded.",
+  }[state];
+  return text && h("p.notice.warn", text);
 }
 
 const field = (query, title, name, more) => h("label", title, h("input", { name, value: query[name], autocomplete: "off", ...more }));
@@ -161,12 +179,26 @@ export function browser(view, query, write) {
   const [list, progress, notice] = [h("div"), h("span", { role: "status" }), h("p.notice", { role: "status" })];
   const say = (tone, text) => Object.assign(notice, { className: `notice ${tone}`, textContent: text });
   const waiting = () => search.records.filter((record) => record.state === "open");
-  const buttons = (suffix, run) => (write
-    ? h("span.actions", h("button.primary", { onclick: () => run(redrive) }, `Redrive${suffix}`), h("button", { onclick: () => run(discard) }, `Discard${suffix}`))
-    : h("span.dim", "Redrive needs ", h("code", "--console-write")));
-  const letterButtons = (record) => buttons("", (action) => change(action, [record], record.state !== "open"));
-  const all = buttons(" the open ones shown", (action) => change(action, waiting(), false));
+  const readOnly = () => h("span.dim", "Redrive needs ", h("code", "--console-write"));
+  const all = write
+    ? h("span.actions",
+      h("button.primary", { onclick: () => change(redrive, waiting()) }, "Redrive the open ones shown"),
+      h("button", { onclick: () => change(discard, waiting()) }, "Discard the open ones shown"))
+    : readOnly();
   const [more, form] = [h("button", { onclick: () => load(search) }, "Load more"), searchForm(query, start)];
+
+  function letterButtons(record) {
+    if (!write) return readOnly();
+    const send = h("button.primary", { onclick: () => change(redrive, [record]) });
+    const drop = h("button", { onclick: () => change(discard, [record]) }, "Discard");
+    record.showButtons = () => {
+      send.textContent = redriveVerb(record);
+      send.hidden = Boolean(record.foreign);
+      drop.hidden = record.state === "redriven" || record.state === "discarded";
+    };
+    record.showButtons();
+    return h("span.actions", send, drop);
+  }
 
   function start() {
     const given = Object.fromEntries([...new FormData(form)].filter(([, value]) => value));
@@ -202,9 +234,9 @@ export function browser(view, query, write) {
     [mine.busy, more.ariaDisabled, more.hidden, all.hidden] = [false, false, !left, !waiting().length];
   }
 
-  /** `again` allows a letter that is not open. Without it, a page that is out of date changes nothing. */
-  async function change(action, letters, again) {
-    const body = { topic: query.name, places: letters.map((letter) => [letter.partition, letter.offset]), again };
+  /** The letters have one state. The request names it, so a page that is out of date changes nothing. */
+  async function change(action, letters) {
+    const body = { topic: query.name, places: letters.map((letter) => [letter.partition, letter.offset]), state: letters[0].state };
     try {
       await action(letters, body);
     } catch (error) {
@@ -222,7 +254,7 @@ export function browser(view, query, write) {
     const effect = h("p", "This writes to ", h("b", targets), ". The dead letters stay in this topic.");
     const more = notes.length > MAX_NOTES ? [`${number(notes.length - MAX_NOTES)} more are superseded`] : [];
     const warnings = [...notes.slice(0, MAX_NOTES), ...more].map((note) => h("p.notice.warn", `${note}.`));
-    if (!(await confirmed("Redrive", letters, effect, warnings))) return;
+    if (!(await confirmed("Redrive", letters, stateWarning(letters[0]), effect, warnings))) return;
     say("dim", "Sending…");
     const { sent } = await ask("redrive", body);
     for (const letter of letters) showState(letter, "redriven");
@@ -230,7 +262,7 @@ export function browser(view, query, write) {
   }
 
   async function discard(letters, body) {
-    if (!(await confirmed("Discard", letters, h("p", "Nothing is deleted, but a redrive of all letters then leaves them out.")))) return;
+    if (!(await confirmed("Discard", letters, stateWarning(letters[0]), h("p", "Nothing is deleted, but a redrive of all letters then leaves them out.")))) return;
     await ask("discard", body);
     for (const letter of letters) showState(letter, "discarded");
     say("good", `Discarded ${count(letters.length, "dead letter")}.`);
