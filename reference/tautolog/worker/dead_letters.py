@@ -1,17 +1,24 @@
 """Writes messages that failed in their last attempt to the dead-letter topic. A message is finished only after the cluster has acknowledged it.
 
 A dead letter has the key, value and headers of its message, and the headers that Kafka 4.4 writes for share groups (KIP-1191).
-If Kafka refuses it, for example because it is too large, a smaller form is written, which says where the original is.
+
+A message that its producer has compressed can be much larger than the limit of its topic. So a letter that is too large
+is compressed, with gzip and then with zstd. Other letters are not, because some clusters refuse compression. If that
+does not help, or Kafka has another reason, the letter becomes a *stub*, which only says where the original is.
 """
 
 from __future__ import annotations
 
 import hashlib
 import logging
+import math
+from collections.abc import Mapping
 from typing import Any
 
 from tautolog.common.passwords import mask_urls
 from tautolog.common.text import escaped
+from tautolog.protocol.records import batch, codecs
+from tautolog.protocol.records import record as batch_record
 from tautolog.worker.connections.producer import Producer
 from tautolog.worker.connections.refusals import RecordRefusedError
 from tautolog.worker.errors import all_of
@@ -49,8 +56,7 @@ PASS_HEADER = "tautolog.id.pass"  # noqa: S105  # no password
 """The pass of a message that has failed after a reset. Ids from before it do not count for a redriven copy."""
 ORIGINAL_HEADER = "tautolog.original"
 OMITTED_HEADER = "tautolog.omitted"
-"""Only a dead letter in a smaller form has these two headers: the place of the message, and the parts of the message
-that are left out."""
+"""Only a stub has these two headers: the place of the message, and the parts of the message that are left out."""
 PREFIX = "__dlq.errors."
 LONGEST_REASON, SHORT_TEXT = 1000, 100
 
@@ -87,7 +93,7 @@ def headers(message: Message, letter: DeadLetter, group: str, in_pass: str = "")
         about[PASS_HEADER] = in_pass
     if (message.first_timestamp or -1) > 0:
         about[TIMESTAMP_HEADER] = message.first_timestamp
-    if letter.form != Form.WHOLE:
+    if letter.is_stub:
         about[f"{PREFIX}sha256"] = fingerprint(message)
         about[ORIGINAL_HEADER] = message.place
         about[OMITTED_HEADER] = "key,value,headers" if smallest else "value"
@@ -158,18 +164,34 @@ def one_line(text: str) -> str:
     return escaped(mask_urls(text)[:LONGEST_REASON].replace("\n", " "))[:LONGEST_REASON]
 
 
-class DeadLetters:
-    """Writes the dead letters of a group."""
+def after_refusal(letter: DeadLetter, place: object, why: object, *, was_too_large: bool) -> DeadLetter:
+    """Return the form to try next, and warn if it loses a part of the message."""
+    smaller = letter.smaller(was_too_large=was_too_large)
+    if smaller.is_stub:
+        log.warning("the dead letter of %s was shortened: %s", place, why)
+    return smaller
 
-    def __init__(self, producer: Producer, group: str) -> None:
+
+class DeadLetters:
+    """Writes the dead letters of a group. `compressing` has a producer for each codec of a letter."""
+
+    def __init__(
+        self,
+        producer: Producer,
+        group: str,
+        compressing: Mapping[codecs.Codec, Producer] | None = None,
+        max_request_bytes: float = math.inf,
+    ) -> None:
         self._producer = producer
         self._group = group
+        self._compressing = compressing or {}
+        self._max_request_bytes = max_request_bytes
 
     async def record(self, message: Message, letter: DeadLetter, in_pass: str = "") -> Record:
         """Return the record of a dead letter. Raises `KafkaError` if its topic is not available."""
         partitions = await self._producer.partitions(letter.topic)
         key, value = message.key, message.value
-        if letter.form != Form.WHOLE:
+        if letter.is_stub:
             place = f"{message.topic}:{message.partition}:{message.original_offset}"
             value = f"the message is not stored here: read it at {place}".encode()
             key = place.encode() if letter.form == Form.PLACE_ONLY else key
@@ -179,17 +201,34 @@ class DeadLetters:
             "headers": list(headers(message, letter, self._group, in_pass)),
             "partition": message.partition % partitions,
         }
-        return Record(letter.topic, fields, letter=letter)
+        record = Record(letter.topic, fields, letter=letter)
+        if letter.codec and not self._fits_into_request(record, letter.codec):
+            why = f"max_request_size is {self._max_request_bytes}"
+            smaller = after_refusal(letter, names([message]), why, was_too_large=True)
+            return await self.record(message, smaller, in_pass)
+        return record
+
+    def _fits_into_request(self, record: Record, codec: codecs.Codec) -> bool:
+        """The producers would compare `max_request_size` with the size before the compression."""
+        if 2 * record.size < self._max_request_bytes:
+            return True
+        fields = record.fields
+        built = batch_record.build([batch_record.Record(0, 0, fields["key"], fields["value"], fields["headers"])])
+        compressed, _ = codecs.packed(built, batch.parse(built), codec)
+        return len(compressed) <= self._max_request_bytes
 
     async def send(self, message: Message, letter: DeadLetter, in_pass: str = "") -> None:
         """Write one dead letter, in the largest form that Kafka accepts. Raises `KafkaError` if it accepts none now."""
         while True:
+            record = await self.record(message, letter, in_pass)
+            assert record.letter is not None
+            letter = record.letter
+            producer = self._compressing[letter.codec] if letter.codec else self._producer
             try:
-                await self._producer.write([await self.record(message, letter, in_pass)])
+                await producer.write([record])
             except RecordRefusedError as error:
                 if letter.form == Form.PLACE_ONLY:
                     raise
-                log.warning("the dead letter of %s was shortened: %s", names([message]), error)
-                letter = letter.smaller()
+                letter = after_refusal(letter, names([message]), error, was_too_large=error.is_too_large)
             else:
                 return

@@ -11,6 +11,7 @@ from functools import cached_property
 from typing import TYPE_CHECKING, Any, Generic, NamedTuple, TypeVar
 
 from tautolog.common.keys import key_text
+from tautolog.protocol.records.codecs import Codec
 from tautolog.worker.attempt import REVOKED, Revocable
 from tautolog.worker.encoding.encode import encode
 from tautolog.worker.errors import Reject, StoreError
@@ -50,11 +51,21 @@ def is_topic_name(name: str) -> bool:
 
 
 class Form(IntEnum):
-    """How much of its message a dead letter contains."""
+    """How much of its message a dead letter contains, and whether it is compressed. The stores keep these numbers.
+
+    0.14 takes a number that it does not know for `WITHOUT_VALUE`, which is what it writes for such a message anyway.
+    """
 
     WHOLE = 0
     WITHOUT_VALUE = 1
     PLACE_ONLY = 2
+    GZIP = 3
+    """Most clusters and clients that have any codec have this one."""
+    ZSTD = 4
+    """It also finds repetitions that are far apart, so a message that needed it at its source needs it again."""
+
+
+LETTER_CODECS = {Form.GZIP: Codec.gzip, Form.ZSTD: Codec.zstd}
 
 
 class DeadLetter(NamedTuple):
@@ -65,9 +76,22 @@ class DeadLetter(NamedTuple):
     reason: str
     form: Form = Form.WHOLE
 
-    def smaller(self) -> DeadLetter:
-        """Return this dead letter in the next smaller form, if there is one."""
-        return self._replace(form=Form(min(self.form + 1, Form.PLACE_ONLY)))
+    @property
+    def is_stub(self) -> bool:
+        return self.form in {Form.WITHOUT_VALUE, Form.PLACE_ONLY}
+
+    @property
+    def codec(self) -> Codec | None:
+        """The compression of this form, which replaces that of the producer."""
+        return LETTER_CODECS.get(self.form)
+
+    def smaller(self, *, was_too_large: bool) -> DeadLetter:
+        """Return this dead letter in the form that follows a refusal. Compression helps only against a size limit."""
+        if self.is_stub:
+            return self._replace(form=Form.PLACE_ONLY)
+        if not was_too_large or self.form == Form.ZSTD:
+            return self._replace(form=Form.WITHOUT_VALUE)
+        return self._replace(form=Form.GZIP if self.form == Form.WHOLE else Form.ZSTD)
 
 
 class Record(NamedTuple):

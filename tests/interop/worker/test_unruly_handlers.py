@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 import contextvars
 import logging
+import random
 import re
 import sqlite3
 import sys
@@ -88,7 +89,7 @@ async def create_small(bootstrap, topic):
 @pytest.mark.parametrize("guarantee", ["at-least-once", "transactional"])
 def test_too_large_dead_letter_gets_a_smaller_form(broker, monkeypatch, guarantee):
     monkeypatch.setattr(worker_running, "REJOIN_SECONDS", 0)
-    topic, large = f"small-{guarantee}", b"x" * 5000
+    topic, large = f"small-{guarantee}", random.Random(0).randbytes(5000)  # no codec makes it smaller
     asyncio.run(create_small(broker.bootstrap, topic))
 
     def reject(_):

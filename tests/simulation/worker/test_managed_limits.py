@@ -228,7 +228,7 @@ async def test_record_above_max_request_size_becomes_a_dead_letter(world, monkey
         (letter,) = await service.read("orders.dead", 1, 15)
         assert await service.values("invoices", 2) == [b"before", b"after"]
     assert b"max_request_size" in dict(letter.headers)["__dlq.errors.message"]
-    assert letter.value == b"the message is not stored here: read it at orders:0:1"
+    assert letter.value == bytes(60_000)  # it fits when it is compressed
 
 
 @pytest.mark.parametrize("guarantee", size(WRITERS[:2], WRITERS))

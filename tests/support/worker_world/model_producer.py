@@ -123,6 +123,10 @@ class ModelProducer:
             queue.append(self.create_batch())
         return queue[-1].answer()
 
+    async def send_compressed(self, topic: str, _codec: object, **fields: Any) -> asyncio.Future[Any]:
+        """No record of the model gets smaller."""
+        return await self.send(topic, **fields)
+
     async def send_and_wait(self, topic: str, **fields: Any) -> Any:
         """Send a record, and wait for its answer."""
         return await (await self.send(topic, **fields))

@@ -11,7 +11,7 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping
 from itertools import combinations
 from typing import NamedTuple
 
@@ -21,21 +21,17 @@ from aiokafka.errors import (
     KafkaError,
 )
 
-from tautolog.client.inheritance import SIZE, Safety, inherited
+from tautolog.client.inheritance import Safety
 from tautolog.client.managed import REFUSES_CONFIG
 from tautolog.worker.connections import kafka
 from tautolog.worker.connections.admin import Admin
-from tautolog.worker.connections.cluster import KnownCluster
 from tautolog.worker.connections.refusals import DENIED, AnswerError
-from tautolog.worker.connections.sources import source_of
 from tautolog.worker.errors import UsageError
 
 log = logging.getLogger("tautolog.worker")
 
 HEADER_BYTES = 8192
 """The room for the headers that the worker adds to a delayed message or a dead letter."""
-OWN_DEAD_LETTERS = "choose a topic of your own with @worker.on(…, dead_letter=TOPIC)"
-"""A team that reads the topic of another team usually has no rights on TOPIC.dead."""
 
 
 class Wanted(NamedTuple):
@@ -64,22 +60,6 @@ class Wanted(NamedTuple):
 def size_with_headers(safety: Safety) -> int:
     """The batch size for a topic whose records are those of its source with the worker's headers."""
     return min(safety.max_bytes + HEADER_BYTES, kafka.MAX_REQUEST_BYTES)
-
-
-async def missing_dead_letter_topic(name: str, sources: Sequence[str], cluster: KnownCluster) -> Wanted:
-    """Describe a new dead-letter topic, which several handlers may share."""
-    safety = inherited([await source_of(cluster, source) for source in sources])
-    counts = [len(cluster.topics[source].leaders) for source in sources if source in cluster.topics]
-    wished = safety.assumed | {SIZE: str(size_with_headers(safety))}
-    return Wanted(
-        "dead-letter topic",
-        name,
-        max(counts, default=1),
-        safety.needed,
-        wished,
-        safety.replicas,
-        alternative=OWN_DEAD_LETTERS,
-    )
 
 
 async def provide(admin: Admin, topics: Iterable[Wanted]) -> dict[str, str]:

@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Callable
 
 from tautolog.client.partition_queue import QueuedRecord, size_in_batch
-from tautolog.worker.connections.refusals import RecordRefusedError, describe, error_of
+from tautolog.worker.connections.refusals import OF_SIZE, RecordRefusedError, describe, error_of
 from tautolog.worker.message import NULL, Record
 
 OnWritten = Callable[[Record, int, int], None]
@@ -41,11 +41,11 @@ class Delivery:
         self._count()
 
     def refuse(self, entry: QueuedRecord, code: int, _message: str | None) -> None:
-        self.reject(entry.token, describe(error_of(code)))
+        self.reject(entry.token, describe(error_of(code)), is_too_large=code in OF_SIZE)
 
-    def reject(self, record: Record, why: str) -> None:
+    def reject(self, record: Record, why: str, *, is_too_large: bool = False) -> None:
         """Give up a record that can never be written."""
-        error = RecordRefusedError(record.topic, record.size, why)
+        error = RecordRefusedError(record.topic, record.size, why, is_too_large=is_too_large)
         if self._refused:
             self._refused(record, error)
             self._count()

@@ -12,10 +12,12 @@ from typing import Any
 
 from aiokafka import AIOKafkaClient, AIOKafkaProducer
 from aiokafka.errors import KafkaConnectionError, KafkaError, NodeNotReadyError
+from aiokafka.producer.message_accumulator import BatchBuilder
 
 from tautolog.client import partitioners
 from tautolog.client.protocol import METADATA
 from tautolog.protocol.messages.api_keys import PRODUCE
+from tautolog.protocol.records.codecs import Codec
 from tautolog.worker.connections.cluster import ONLY_BROKERS, KnownCluster
 from tautolog.worker.connections.connection import Address, BrokerConnection, never_long_idle
 from tautolog.worker.connections.credentials import CREDENTIALS, Credentials
@@ -125,6 +127,16 @@ class TransactionalProducer(AIOKafkaProducer):  # type: ignore[misc]  # aiokafka
                 with own_threads():  # also for the tasks that it starts
                     await super().start()
         self._seen_brokers = self.brokers()
+
+    async def send_compressed(
+        self, topic: str, codec: Codec, *, partition: int, **fields: Any
+    ) -> asyncio.Future[object]:
+        """Like `send`, but in a batch of its own with this codec, and without the limit `max_request_size`."""
+        batch = BatchBuilder(MAX_REQUEST_BYTES, int(codec), is_transactional=True)
+        batch.append(timestamp=None, **fields)
+        batch.close()
+        sent: asyncio.Future[object] = await self.send_batch(batch, topic, partition=partition)
+        return sent
 
     def brokers(self) -> dict[int, Address]:
         """The brokers that this producer may wait for. Newer metadata end no request, so those of its start count, too."""

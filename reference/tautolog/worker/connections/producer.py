@@ -273,7 +273,7 @@ class Producer:
                 delivery.fail(MissingTopicError(name))
                 continue
             if entry.size > max_size:
-                delivery.reject(record, f"max_request_size is {max_size}")
+                delivery.reject(record, f"max_request_size is {max_size}", is_too_large=True)
                 continue
             leaders, number = topics[name].leaders, fields.get("partition")
             if number is None:

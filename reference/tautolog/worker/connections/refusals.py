@@ -30,6 +30,8 @@ _NEEDED = {
 }
 DENIED = tuple(_NEEDED)
 """The errors for a missing permission."""
+OF_SIZE = {ErrorCode.MESSAGE_TOO_LARGE, ErrorCode.RECORD_LIST_TOO_LARGE}
+"""The codes for a batch that is too large."""
 
 
 class AnswerError(KafkaError):  # type: ignore[misc]  # aiokafka has no types
@@ -73,7 +75,8 @@ class MissingTopicError(AnswerError):
 class RecordRefusedError(AnswerError):
     """Kafka will never accept this record."""
 
-    def __init__(self, topic: str, size: int, why: str) -> None:
+    def __init__(self, topic: str, size: int, why: str, *, is_too_large: bool = False) -> None:
+        self.is_too_large = is_too_large
         super().__init__(f"topic {topic} refuses a record of {size} bytes: {why}")
 
 

@@ -12,6 +12,7 @@ from tautolog.history.operations import Operations
 from tautolog.worker import settings
 from tautolog.worker.connections.admin import Admin
 from tautolog.worker.connections.cluster import KnownCluster
+from tautolog.worker.connections.compressing import CompressingProducer
 from tautolog.worker.connections.producer import Producer
 from tautolog.worker.connections.refusals import DENIED, describe
 from tautolog.worker.delay.delays import Delays
@@ -22,6 +23,7 @@ from tautolog.worker.group.lifetime import Leaving
 from tautolog.worker.group.member import Member, MemberIdentity
 from tautolog.worker.group.same_store import StoreIdentity
 from tautolog.worker.group.topics import Topics
+from tautolog.worker.message import LETTER_CODECS
 from tautolog.worker.monitoring.health import name_of
 from tautolog.worker.options import Options
 from tautolog.worker.telemetry.counters import Counters
@@ -66,7 +68,11 @@ class Clients:
             options.bootstrap, options.group, subscriptions, announced, identity, checks_members=checks_members
         )
         self.topics = Topics(subscriptions, self.cluster, self.member)
-        self.producer = Producer(options.bootstrap, settings.of_producer(options, self.name))
+        of_producer = settings.of_producer(options, self.name)
+        self.producer = Producer(options.bootstrap, of_producer)
+        self.compressing = {
+            codec: CompressingProducer(options.bootstrap, of_producer, codec) for codec in LETTER_CODECS.values()
+        }
 
     async def start(self, resources: contextlib.AsyncExitStack, note_partitions: Callable[[], Awaitable[None]]) -> None:
         """Connect until `resources` is closed. `note_partitions` follows the first metadata. Raises `WorkerError`."""
@@ -74,6 +80,8 @@ class Clients:
         resources.callback(self.delays.close)
         resources.callback(self.admin.close)
         resources.push_async_callback(self.producer.close)
+        for producer in self.compressing.values():
+            resources.push_async_callback(producer.close)
         resources.push_async_callback(self.member.leave)
         try:
             await self.cluster.refresh()

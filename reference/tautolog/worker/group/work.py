@@ -88,7 +88,9 @@ class Work:
         self._processor = Processor(
             store=self.store,
             ids=Ids(self.store, self.leases if options.guarantee.leases else None),
-            dead_letters=DeadLetters(clients.producer, options.group),
+            dead_letters=DeadLetters(
+                clients.producer, options.group, clients.compressing, clients.settings["max_request_size"]
+            ),
             group=options.group,
             outgoing=options.outgoing,
             guarantee=options.guarantee,

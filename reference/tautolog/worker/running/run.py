@@ -23,7 +23,12 @@ from tautolog.worker import settings
 from tautolog.worker.connections import kafka
 from tautolog.worker.connections.admin import Admin
 from tautolog.worker.connections.cluster import KnownCluster
-from tautolog.worker.connections.creation import OWN_DEAD_LETTERS, missing_dead_letter_topic, provide
+from tautolog.worker.connections.creation import provide
+from tautolog.worker.connections.letter_topics import (
+    OWN_DEAD_LETTERS,
+    check_dead_letter_topics,
+    missing_dead_letter_topic,
+)
 from tautolog.worker.connections.producer import Producer
 from tautolog.worker.connections.refusals import AnswerError, RefusedError, ThrottledError, describe, topic_error
 from tautolog.worker.delay import topics as delay_topics
@@ -263,6 +268,8 @@ async def prepare_topics(options: Options) -> list[delay_topics.Names]:
             elif name not in cluster.topics:
                 sources = [topic for topic, subscription in subscriptions.items() if subscription.dead_letter == name]
                 dead_letter_sources[name] = sources
+        existing = [name for name, kind in written.items() if kind != "target" and name in cluster.topics]
+        await check_dead_letter_topics(existing, cluster)
         new_targets = {topic.name for topic in wanted}
         for name, sources in dead_letter_sources.items():
             if new_targets.isdisjoint(sources):

@@ -33,7 +33,7 @@ from aiokafka.errors import (
     UnknownTopicOrPartitionError,
 )
 
-from tautolog.client.managed import MIN_RETRY_SECONDS, LastingRefusals, RequestLimit
+from tautolog.client.managed import MIN_RETRY_SECONDS, REFUSES_COMPRESSION, LastingRefusals, RequestLimit
 from tautolog.client.partition_queue import OF_RECORD, RECORD_BYTES
 from tautolog.common import descriptors
 from tautolog.protocol.errors import ErrorCode
@@ -41,8 +41,8 @@ from tautolog.worker.connections import kafka
 from tautolog.worker.connections.cluster import KnownCluster
 from tautolog.worker.connections.failover import until_fenced
 from tautolog.worker.connections.limits import loop_time
-from tautolog.worker.connections.refusals import DENIED, DisconnectedError, describe
-from tautolog.worker.dead_letters import one_line
+from tautolog.worker.connections.refusals import DENIED, OF_SIZE, DisconnectedError, describe
+from tautolog.worker.dead_letters import after_refusal, one_line
 from tautolog.worker.message import DeadLetter, Form, Record
 from tautolog.worker.partition.assigned import Assigned
 from tautolog.worker.partition.pauses import FIRST_DELAY, LONGEST_DELAY, Pause, PauseChecks
@@ -210,7 +210,7 @@ class Transactions:
                     if len(sent) in waits:
                         await asyncio.gather(*sent[answered:])
                         answered = len(sent)
-                    sent.append(await producer.send(one.topic, **one.fields))
+                    sent.append(await _send(producer, one))
                     if one.topic in self._unbatched:
                         await sent[-1]
                 await asyncio.gather(*sent)  # aiokafka commits the transaction even if a record was refused
@@ -255,7 +255,8 @@ class Transactions:
     ) -> None:
         """End the work on a partition whose transaction has failed. `outcomes` belong to the first records."""
         # A denied or refused record also makes others fail, with errors that name no cause.
-        causes = [one for one in (error, *outcomes) if one and (isinstance(one, DENIED) or _may_be_refusal(one))]
+        sent = [record for _, record in records]
+        causes = [one for one in (error, *outcomes) if one and (isinstance(one, DENIED) or _may_be_refusal(one, sent))]
         cause = next((one for one in causes if isinstance(one, DENIED)), causes[0] if causes else error)
         disconnected = [
             record.size + RECORD_BYTES
@@ -264,7 +265,7 @@ class Transactions:
         ]
         if disconnected:
             self._limit.lower(sum(disconnected))
-        elif _may_be_refusal(cause):
+        elif _may_be_refusal(cause, sent):
             decided: set[int] = set()
             with contextlib.suppress(*FAILED):  # then the next transaction finds the record
                 async with asyncio.timeout(TRANSACTION_SECONDS):
@@ -305,7 +306,8 @@ class Transactions:
         for (last, record), outcome in zip(records, chain(outcomes, repeat(TimeoutError())), strict=False):
             kind, size = (record.topic, record.fields.get("key") is None), record.size
             offset = record.batch[0] if len(record.batch) == 1 else last
-            if offset in decided or (outcome and not _may_be_refusal(outcome) and size <= largest.get(kind, -1)):
+            is_unjudged = outcome and not _may_be_refusal(outcome, [record])
+            if offset in decided or (is_unjudged and size <= largest.get(kind, -1)):
                 continue
             error = None
             if outcome:
@@ -382,9 +384,23 @@ def _request_starts(sizes: Sequence[int], max_bytes: float) -> set[int]:
     return starts
 
 
-def _may_be_refusal(error: BaseException) -> bool:
-    """Whether this error can mean that Kafka will never accept a record."""
-    return isinstance(error, KafkaError) and getattr(error, "errno", None) in REFUSALS
+def _send(producer: AIOKafkaProducer, record: Record) -> Awaitable[asyncio.Future[object]]:
+    sending: Awaitable[asyncio.Future[object]]
+    if record.letter and record.letter.codec:
+        sending = producer.send_compressed(record.topic, record.letter.codec, **record.fields)
+    else:
+        sending = producer.send(record.topic, **record.fields)
+    return sending
+
+
+def _may_be_refusal(error: BaseException, records: Sequence[Record]) -> bool:
+    """Whether this error can mean that Kafka will never accept one of the records."""
+    if not isinstance(error, KafkaError):
+        return False
+    code = getattr(error, "errno", None)
+    if code in REFUSES_COMPRESSION:  # if the user has chosen the codec, it is no fault of a record
+        return any(record.letter and record.letter.codec for record in records)
+    return code in REFUSALS
 
 
 async def _outcomes(sent: Sequence[asyncio.Future[object]]) -> list[BaseException | None]:
@@ -396,9 +412,9 @@ async def _outcomes(sent: Sequence[asyncio.Future[object]]) -> list[BaseExceptio
 
 async def _refusal(producer: AIOKafkaProducer, record: Record) -> KafkaError | None:
     try:
-        await producer.send_and_wait(record.topic, **record.fields)
+        await (await _send(producer, record))
     except KafkaError as error:
-        if not _may_be_refusal(error):
+        if not _may_be_refusal(error, [record]):
             raise
         return error
     return None
@@ -412,8 +428,8 @@ def _after_refusal(partition: Assigned, offset: int, record: Record, error: Kafk
         )
     place = f"{partition} offset {offset}"
     if record.letter:
-        log.warning("the dead letter of %s was shortened: %s", place, describe(error))
-        return Progress(dead={partition.log: {offset: record.letter.smaller()}})
+        letter = after_refusal(record.letter, place, describe(error), was_too_large=error.errno in OF_SIZE)
+        return Progress(dead={partition.log: {offset: letter}})
     why = describe(error)
     if isinstance(error, MessageSizeTooLargeError) and "max_request_size" not in why:
         why += "; raise its max.message.bytes"
