@@ -37,7 +37,7 @@ def retention_of_own_timestamps(cluster: Cluster, topic: str) -> int | None:
 
 
 def _described(link: Link, topic: str) -> dict[str, topic_configs.Config]:
-    described = topic_configs.of_topics(link, [topic])
+    described = topic_configs.of_topics(link, [topic], ["retention.ms", "cleanup.policy", "message.timestamp.type"])
     if topic not in described:
         raise NotYet(f"the broker has not learned of the new topic {topic}")
     return described[topic]

@@ -220,7 +220,9 @@ class Sender:
             raise
         size = size_in_batch(key, value, headers)
         partition.unacknowledged.append(token)
-        self._new.append((partition.queue, QueuedRecord(key, value, headers, timestamp, size, 0.0, partition, token)))
+        # The constructor of a named tuple is a Python function, which takes twice as long.
+        entry = tuple.__new__(QueuedRecord, (key, value, headers, timestamp, size, 0.0, partition, token))
+        self._new.append((partition.queue, entry))
         if not self._has_work.is_set():
             self._has_work.set()
         self._window_bytes += size + MEMORY_BYTES

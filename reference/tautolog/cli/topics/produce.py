@@ -21,6 +21,8 @@ from tautolog.client.errors import ClientError, Failed, InvalidInput, Warn
 from tautolog.protocol.records.codecs import Codec
 
 ACKS: Final[dict[str, int]] = {"all": -1, "1": 1, "0": 0}
+USUAL_TIMESTAMPS: Final = range(10**12, 10**13)
+"""As milliseconds, these are the years from 2001 to 2286. No other unit gives a likely time."""
 STOP_SECONDS: Final = 5.0
 """After a signal, how long the command waits for the lines that it has read. A second signal ends that."""
 
@@ -200,7 +202,8 @@ def _json_records(found: Iterator[tuple[int, str]], warn: Warn) -> NumberedRecor
         if line.startswith("["):
             raise InvalidInput(f"line {number} is an array, but each record is an object on one line: use jq -c '.[]'")
         record = records.from_json(line, f"line {number}")
-        if not warned and record.timestamp is not None and (advice := positions.as_other_time(str(record.timestamp))):
+        is_usual = record.timestamp is None or record.timestamp in USUAL_TIMESTAMPS
+        if not is_usual and not warned and (advice := positions.as_other_time(str(record.timestamp))):
             warned = True
             taken = f"timestamp {record.timestamp} is sent as milliseconds since 1970, but looks like another unit"
             warn(f"line {number}: {taken}, and retention counts from it: {advice}")

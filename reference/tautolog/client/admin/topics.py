@@ -140,21 +140,6 @@ def create_topic(
     return made
 
 
-def create_with_longest_retention(
-    link: Link, name: str, partitions: int | None, replication_factor: int | None, configs: dict[str, str]
-) -> dict[str, str]:
-    """Create a topic, with a shorter `retention.ms` if the cluster has a maximum. Return the configs that it has got."""
-    refusals = []
-    for attempt in managed.with_shorter_retentions(configs):
-        try:
-            create_topic(link, name, partitions, replication_factor, attempt)
-        except RefusedConfig as error:
-            refusals.append(error)
-        else:
-            return attempt
-    raise refusals[-1]
-
-
 def _wait_for_leaders(link: Link, name: str) -> None:
     """Wait until the topic has its leaders, so that the next command can write to it."""
     deadline = time.monotonic() + LEADERS_SECONDS
