@@ -23,7 +23,7 @@ POINTS = {
         f"{STORE}redis.store:_refusal",
         f"{STORE}redis.store:RedisStore._end_hold",
     ],
-    "sqlite": [f"{STORE}sqlite.store:SqliteStore._commit", f"{STORE}sqlite.store:SqliteStore._wait"],
+    "sqlite": [f"{STORE}sqlite.store:SqliteStore._commit", f"{STORE}sqlite.store:SqliteStore._finish"],
     "postgresql": [
         f"{STORE}postgresql.pool:PooledConnection.exchange",
         f"{STORE}postgresql.store:PostgresqlStore._commit",

@@ -3,12 +3,16 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import sqlite3
 import subprocess
 import sys
+import threading
+from unittest import mock
 
 import pytest
 
+from support.workers import until
 from tautolog.worker.store import Partition, Progress, StoreError, StoreUnavailable, open_store
 from tautolog.worker.store.sqlite import store as module
 
@@ -121,7 +125,9 @@ def test_cancelled_handler_saves_nothing_and_releases_the_database(store, path, 
 
 
 @pytest.mark.quick
-def test_handler_cancelled_before_its_start_leaves_no_transaction(store, path, run):
+def test_handler_cancelled_before_its_start_leaves_no_transaction(store, path, run, monkeypatch):
+    monkeypatch.setattr(store, "_begin_in_loop", lambda _: False)  # as while another process writes
+
     async def cancelled():
         held = await store.lease([str(ORDERS)], "worker", 10)
         selling = asyncio.create_task(store.transaction(DONE, held).__aenter__())
@@ -229,3 +235,52 @@ def test_connection_can_be_used_after_a_cancelled_call(store, run):
 
     run(cancelled())
     assert run(store.load([OTHER]))[OTHER].finished == [range(50)]
+
+
+@pytest.mark.quick
+def test_most_messages_need_no_thread_but_each_checkpoint_has_one(store, path, run, monkeypatch):
+    monkeypatch.setattr(module, "CHECKPOINT_PAGES", 10)
+    submit = mock.Mock(wraps=store._threads.submit)
+    monkeypatch.setattr(store._threads, "submit", submit)
+    messages = 3 * module.COMMITS_IN_LOOP
+
+    async def scenario():
+        checkpoints = 0
+        must_sync = True  # the header of a new log
+        for offset in range(messages):
+            size, calls = path.stat().st_size, submit.call_count
+            async with store.transaction(Progress({ORDERS: [range(offset, offset + 1)]}), {}) as connection:
+                connection.execute("INSERT INTO stock VALUES (?, zeroblob(5000))", [offset])
+            has_checkpoint = path.stat().st_size > size
+            assert submit.call_count - calls == (has_checkpoint or must_sync), offset
+            checkpoints += has_checkpoint
+            must_sync = has_checkpoint
+        return checkpoints
+
+    assert run(scenario()) == 2
+    assert known(store, run) == [range(messages)]
+
+
+@pytest.mark.quick
+def test_event_loop_does_not_wait_for_the_writer_of_another_process(store, path, run):
+    """The other writer commits in the event loop, so a wait there would last for the whole timeout."""
+    statements = []
+    store._connection.set_trace_callback(lambda text: statements.append((text, threading.current_thread())))
+
+    async def take():
+        async with store.transaction(DONE, {}) as connection:
+            take_one(connection)
+            return connection.execute("PRAGMA busy_timeout").fetchone()
+
+    async def scenario():
+        with contextlib.closing(sqlite3.connect(path)) as other:
+            take_one(other)
+            taking = asyncio.create_task(take())
+            await until(lambda: sum(text.startswith("BEGIN") for text, _ in statements) == 2)
+            other.commit()
+        return await taking
+
+    assert (run(scenario()), apples(path)) == ((module.BUSY_SECONDS * 1000,), 8)
+    first, second = (index for index, (text, _) in enumerate(statements) if text.startswith("BEGIN"))
+    assert statements[first - 1][0] == "PRAGMA busy_timeout = 0"
+    assert statements[second][1] is not threading.current_thread()

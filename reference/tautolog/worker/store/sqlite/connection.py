@@ -136,6 +136,14 @@ class Access:
                 return _Handle(self, result)
             return result
 
+    @property
+    def is_in_use(self) -> bool:
+        """Whether another thread is in a call. Once `open` is false, no further call begins."""
+        if not self._lock.acquire(blocking=False):
+            return True
+        self._lock.release()
+        return False
+
     def stamp(self) -> None:
         """Tell the transaction about new entries at once, because no proxy sees the savepoints of `sqlite3.Cursor(connection)`."""
         with self._lock:
@@ -250,13 +258,13 @@ class Transaction(_Proxy, Revocable):
     """The connection. The store begins and commits the transaction, so a handler's attempts to do this have no effect."""
 
     _roll_back: Callable[[], object]
-    _in_thread: Callable[[Callable[[], None]], Awaitable[None]]
+    _after_handler: Callable[[Callable[[], None]], Awaitable[None]]
 
     def __init__(
-        self, access: Access, roll_back: Callable[[], object], in_thread: Callable[..., Awaitable[None]]
+        self, access: Access, roll_back: Callable[[], object], after_handler: Callable[..., Awaitable[None]]
     ) -> None:
         super().__init__(access, access.connection)
-        vars(self).update(_roll_back=roll_back, _in_thread=in_thread, journal=access.journal)
+        vars(self).update(_roll_back=roll_back, _after_handler=after_handler, journal=access.journal)
 
     def for_message(self, index: int, *, awaited: bool = False) -> SqliteConnection:  # noqa: ARG002  # one for all
         """Return the real connection."""
@@ -276,7 +284,7 @@ class Transaction(_Proxy, Revocable):
     async def settle_journal(self) -> None:
         """Ask the transaction, if it has been told about entries."""
         if self.journal.stamped:
-            await self._in_thread(self._access.settle_journal)
+            await self._after_handler(self._access.settle_journal)
 
     def seal(self) -> None:
         self._access.open = False

@@ -4,6 +4,9 @@ The names of the store's tables begin with `tautolog_`, so the file may also hav
 handlers write to them in the transaction that also saves the progress. The store uses SQLite's write-ahead log. SQLite has one
 writer at a time, so these transactions run one after another.
 
+A change of threads costs more than such a transaction. So the event loop itself begins one if no other process writes,
+and commits that of a single message if this needs no sync. Whatever may wait for a lock or a sync runs in a thread.
+
 Ids are stored as sorted chunks of 64-bit hashes, with 8 bytes for each. A process reads a chunk once. The column `run` numbers the chunks.
 A row of `tautolog_places` has the offset and the hash of each id that one save has added for one partition, with the
 first hash and the last offset. A merge keeps an id beyond its own time, so that row goes only when a chunk expires.
@@ -20,7 +23,7 @@ from array import array
 from bisect import bisect_left
 from collections.abc import AsyncIterator, Callable, Collection, Iterable, Mapping
 from contextlib import asynccontextmanager
-from functools import lru_cache
+from functools import lru_cache, partial
 from itertools import filterfalse
 from typing import Any, TypeVar
 
@@ -99,6 +102,10 @@ DAY_SECONDS = 86_400
 SIGN = 1 << 63
 BUSY_SECONDS = 10.0
 """The time to wait for the transaction of another process."""
+CHECKPOINT_PAGES = 1000
+"""SQLite's default for the length of the log from which a commit copies it into the database, with two syncs."""
+COMMITS_IN_LOOP = 100
+"""The event loop makes no checkpoint. So after this many of its commits, a thread makes the next one."""
 LARGEST_CHUNK = 1 << 18
 """A chunk with this number of ids is not merged with newer chunks. All its ids expire together."""
 
@@ -127,6 +134,8 @@ class SqliteStore(Store):
         self._ignored: set[str | None] = set()
         self._pragmas = Pragmas()
         self._leases_cleaned = 0.0
+        self._commits_in_loop = 0
+        self._may_restart_log = True  # the first commit after a checkpoint syncs the header of the log
 
     async def open(self) -> None:
         """Open the file, or create it."""
@@ -166,6 +175,8 @@ class SqliteStore(Store):
 
         If the block calls `commit` or uses `with connection:`, this does nothing. The store commits when the block ends.
         """
+        if not self._lock.locked():  # or else the statements of many async handlers in a row could delay a heartbeat
+            await asyncio.sleep(0)
         await self._lock.acquire()
         access = Access(self._connection)
         rollback: asyncio.Future[None] | None = None
@@ -179,8 +190,11 @@ class SqliteStore(Store):
                 rollback.add_done_callback(lambda _: self._lock.release())
             return rollback
 
-        def begin() -> None:
-            self._begin(synchronous="NORMAL", partition=next(iter(progress.finished), None))
+        may_checkpoint = self._commits_in_loop >= COMMITS_IN_LOOP or not _is_single(progress)
+
+        def begin(*, waits: bool = True) -> None:
+            partition = next(iter(progress.finished), None)
+            self._begin(synchronous="NORMAL", partition=partition, waits=waits, may_checkpoint=may_checkpoint)
             self._check(held)
             self._pragmas.begin_attempt(self._connection)
             self._in_handler = True
@@ -198,12 +212,13 @@ class SqliteStore(Store):
             return True
 
         try:
-            await self._in_thread(begin)
+            if not self._begin_in_loop(begin):
+                await self._in_thread(begin)
             access = Access(self._connection, self._pragmas.note_statement, after_refusal)  # `begin` may replace it
-            yield Transaction(access, roll_back, self._in_thread)
+            yield Transaction(access, roll_back, partial(self._after_handler, access))
             if rollback is not None:
                 raise LeaseLost(REVOKED)  # noqa: TRY301  # it must wait for the rollback, too
-            await self._in_thread(lambda: self._commit(access, progress))
+            await self._finish(access, progress, may_checkpoint=may_checkpoint)
         except GeneratorExit:  # the event loop is gone
             access.open = False
             raise
@@ -253,7 +268,47 @@ class SqliteStore(Store):
             return result
 
         async with self._lock:
+            self._may_restart_log |= kind != "DEFERRED"
             return await self._in_thread(transaction)
+
+    def _begin_in_loop(self, begin: Callable[..., None]) -> bool:
+        """Return False if a thread must begin the transaction, because another process writes."""
+        if self._replace:
+            return False
+        try:
+            begin(waits=False)
+        except sqlite3.OperationalError:  # the thread reports an error that lasts
+            self._connection.rollback()
+            return False
+        return True
+
+    async def _finish(self, access: Access, progress: Progress, *, may_checkpoint: bool) -> None:
+        """Commit the transaction of a handler, in a thread if that may sync."""
+        access.open = False
+        commit = partial(self._commit, access, progress)
+        may_sync = may_checkpoint or self._may_restart_log
+        self._may_restart_log = may_checkpoint
+        if may_checkpoint:
+            self._commits_in_loop = 0
+        if may_sync:
+            await self._in_thread(commit)
+        else:
+            self._commits_in_loop += 1
+            await self._after_handler(access, commit)
+
+    async def _after_handler(self, access: Access, work: Callable[[], None]) -> None:
+        """Run `work` here, unless it must wait for a statement of a thread that the handler has left behind."""
+        if access.is_in_use:
+            await self._in_thread(work)
+            return
+        try:
+            work()
+        except sqlite3.OperationalError as error:
+            raise self._unavailable(error) from error
+
+    def _unavailable(self, error: sqlite3.OperationalError) -> StoreUnavailable:
+        """The file is locked, full or unreadable."""
+        return StoreUnavailable(f"the store {self.path} cannot be used now: {error}")
 
     async def _in_thread(self, work: Callable[[], Result]) -> Result:
         """Run `work` in a thread. A cancelled call waits for its thread, because no other call may use the connection before."""
@@ -271,8 +326,8 @@ class SqliteStore(Store):
             raise cancelled
         try:
             return working.result()
-        except sqlite3.OperationalError as error:  # locked, full, unreadable
-            raise StoreUnavailable(f"the store {self.path} cannot be used now: {error}") from error
+        except sqlite3.OperationalError as error:
+            raise self._unavailable(error) from error
 
     # The caller of these methods has begun a transaction.
 
@@ -529,7 +584,15 @@ class SqliteStore(Store):
             cursor.execute("REPLACE INTO tautolog_version VALUES (?)", (VERSION,))
         refuse_later_version(f"the store {self.path}", version or VERSION, VERSION)
 
-    def _begin(self, kind: str = "IMMEDIATE", synchronous: str = "FULL", partition: Partition | None = None) -> None:
+    def _begin(
+        self,
+        kind: str = "IMMEDIATE",
+        synchronous: str = "FULL",
+        partition: Partition | None = None,
+        *,
+        waits: bool = True,
+        may_checkpoint: bool = True,
+    ) -> None:
         if self._replace:
             new = Direct(self.path, BUSY_SECONDS)
             new.execute(STAMPS)
@@ -538,8 +601,16 @@ class SqliteStore(Store):
             self._connection, self._replace = new, False
         if partition is not None:
             self._pragmas.apply(self._connection, partition)
-        self._connection.execute(f"PRAGMA synchronous = {synchronous}")
-        self._connection.execute(f"BEGIN {kind} TRANSACTION")
+        execute = self._cursor().execute
+        execute(f"PRAGMA synchronous = {synchronous}")
+        execute(f"PRAGMA wal_autocheckpoint = {CHECKPOINT_PAGES if may_checkpoint else 0}")
+        if not waits:
+            execute("PRAGMA busy_timeout = 0")
+        try:
+            execute(f"BEGIN {kind} TRANSACTION")
+        finally:
+            if not waits:
+                execute(f"PRAGMA busy_timeout = {BUSY_SECONDS * 1000:.0f}").fetchall()
 
     def _commit(self, access: Access, progress: Progress) -> None:
         if "ROLLBACK" in self._take_back(access) or not self._connection.in_transaction:
@@ -577,6 +648,11 @@ class SqliteStore(Store):
             return self._pragmas.authorize(action, what, value)
         self._ignored.add(what)
         return sqlite3.SQLITE_IGNORE
+
+
+def _is_single(progress: Progress) -> bool:
+    """Whether this is the progress of one message."""
+    return sum(len(offsets) for ranges in progress.finished.values() for offsets in ranges) == 1
 
 
 @lru_cache(1024)
