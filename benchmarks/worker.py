@@ -9,8 +9,7 @@ It sends no record.
 
 The rows with PostgreSQL use a server of their own on this machine, which syncs each commit. With "inbox", the handler inserts one row
 for each message. The CPU time is that of the worker alone. The row with ids reads a second topic, whose messages have the header
-`tautolog.id`, as those of `worker.send` do. The row of the outbox measures a worker that finds all records in its outbox.
-Run it with `--only outbox --messages 30000`.
+`tautolog.id`, as those of `worker.send` do.
 
 In the rows with `id=` and with `SET NX`, every fifth message is a duplicate with another key. They count all messages, and check that each id is
 handled once.
@@ -29,7 +28,6 @@ The event loop is that of asyncio, as in `tautolog work`.
 from __future__ import annotations
 
 import asyncio
-import gc
 import logging
 import math
 import random
@@ -41,7 +39,6 @@ from functools import partial
 from importlib.util import find_spec
 from typing import Any
 
-import attrs
 import psycopg
 import redis.asyncio
 from aiokafka import AIOKafkaConsumer, AIOKafkaProducer, TopicPartition
@@ -51,9 +48,6 @@ from benchmarks.framework import CommandLine, Row, Table, positive, profile, scr
 from support.servers import postgresql_server
 from tautolog.local.served import Served
 from tautolog.worker import Message, Reject, Retry, Worker
-from tautolog.worker.routes.copying import COLLECT_AFTER, worker_for
-from tautolog.worker.routes.file import parse
-from tautolog.worker.store import open_store
 
 PARTITIONS, KEYS, ID_BYTES = 4, 1000, 36
 TENTH, WITH_IDS, WITH_COPIES = "bench-tenth", "bench-ids", "bench-duplicates"
@@ -280,28 +274,6 @@ def inbox(server: postgresql_server.PostgresqlServer, kind: str) -> Callable[...
     return measure
 
 
-async def relayed(
-    server: postgresql_server.PostgresqlServer, bootstrap: str, _: str, group: str, messages: int
-) -> Speed:
-    """The relay empties the outbox in PostgreSQL, which an application has filled. The time includes the start of the worker."""
-    schema, watch = server.schema(), Watch(messages)
-    worker = Worker(group, bootstrap=bootstrap, store=schema.url)
-    worker.on("idle")(print)
-    async with open_store(schema.url, group) as store:
-        assert store.outbox is not None
-        with psycopg.connect(schema.url) as connection, connection.pipeline():
-            for number in range(messages):
-                worker.send("copies", b"x" * 100, key=b"%d" % (number % KEYS), transaction=connection)
-        watch.count(0)
-        running = asyncio.create_task(worker.run(lambda _: None))
-        while await store.outbox.topics() and not running.done():  # noqa: ASYNC110  # another connection changes it
-            await asyncio.sleep(0.05)
-        speed = watch.speed()
-    worker.stop()
-    await running
-    return speed
-
-
 async def bare_inserts(server: postgresql_server.PostgresqlServer, _: str, __: str, ___: str, messages: int) -> Speed:
     """The same inserts with psycopg alone: 16 tasks, one transaction for each row, and no Kafka."""
     schema, watch = server.schema(), Watch(messages // 10)
@@ -318,47 +290,6 @@ async def bare_inserts(server: postgresql_server.PostgresqlServer, _: str, __: s
     connections = [await psycopg.AsyncConnection.connect(schema.url) for _ in range(16)]
     await asyncio.gather(*map(insert, connections))
     return watch.speed()
-
-
-async def routed(bootstrap: str, topic: str, group: str, messages: int) -> Speed:
-    """`tautolog route` with ten rules, of which one copies each message."""
-    rules = [{"from": topic, "key_pattern": f"order.{number}.#", "to": "copies"} for number in range(9)]
-    routes = parse({"group": group, "route": [*rules, {"from": topic, "key_pattern": "*", "to": "copies"}]})
-    with tempfile.TemporaryDirectory() as folder:
-        worker = worker_for(routes, bootstrap=bootstrap, store=f"sqlite:///{folder}/worker.sqlite")
-        watch, copy = Watch(messages), worker.subscriptions[topic].handler
-
-        async def counted(batch: Any) -> None:
-            await copy(batch)
-            if watch.count(len(batch)):
-                worker.stop()
-
-        worker.subscriptions[topic] = attrs.evolve(worker.subscriptions[topic], handler=counted)
-        thresholds = gc.get_threshold()
-        gc.set_threshold(COLLECT_AFTER)  # as the command does
-        try:
-            await worker.run(lambda _: None)
-        finally:
-            gc.set_threshold(*thresholds)
-        return watch.speed()
-
-
-async def bare_copies(bootstrap: str, topic: str, group: str, messages: int) -> Speed:
-    """The client library alone copies each message in transactions, without rules."""
-    settings = {"group_id": group, "auto_offset_reset": "earliest", "enable_auto_commit": False}
-    async with (
-        AIOKafkaConsumer(topic, bootstrap_servers=bootstrap, **settings) as consumer,
-        AIOKafkaProducer(bootstrap_servers=bootstrap, transactional_id=group) as producer,
-    ):
-        watch, done = Watch(messages), False
-        while not done:
-            for partition, records in (await consumer.getmany(timeout_ms=1000)).items():
-                done = watch.count(len(records))
-                async with producer.transaction():
-                    for record in records:
-                        await producer.send("copies", record.value, record.key)
-                    await producer.send_offsets_to_transaction({partition: records[-1].offset + 1}, group)
-        return watch.speed()
 
 
 def create(bootstrap: str, topic: str, partitions: int, records: Iterable[tuple[bytes | None, bytes]] = ()) -> None:
@@ -504,10 +435,6 @@ def rows(redis: str | None, postgresql: postgresql_server.PostgresqlServer | Non
         found.append(Row({"inbox-psycopg": title}, partial(run, partial(bare_inserts, postgresql))))
     for kind, title in kinds.items() if postgresql else ():
         found.append(Row({f"inbox-{kind}": f"{title}, PostgreSQL inbox"}, partial(run, inbox(postgresql, kind))))
-    if postgresql:
-        found.append(Row({"outbox": "relay of the outbox, PostgreSQL"}, partial(run, partial(relayed, postgresql))))
-    found.append(Row({"copies-aiokafka": "copies in transactions, aiokafka alone"}, partial(run, bare_copies)))
-    found.append(Row({"routed": "tautolog route"}, partial(run, routed)))
     return found
 
 
@@ -527,7 +454,7 @@ def main() -> None:
     with scratch() as folder, ExitStack() as servers:
         broker = servers.enter_context(Served(folder, {"group.initial.rebalance.delay.ms": 0}))
         names = [name for row in chosen for name in row.titles]
-        if postgresql and any(name.startswith(("inbox", "outbox")) or name.endswith("postgresql") for name in names):
+        if postgresql and any(name.startswith("inbox") or name.endswith("postgresql") for name in names):
             servers.enter_context(postgresql)
         have_own_topics = all(name.startswith(("live", "keys", "retries", "rejects")) for name in names)
         fill(broker.bootstrap, 1 if have_own_topics else options.messages)
@@ -540,7 +467,7 @@ def fill(bootstrap: str, messages: int) -> None:
     """Write the messages."""
     from confluent_kafka import Producer
 
-    for name in ("bench", TENTH, WITH_IDS, WITH_COPIES, JSON_COPIES, "copies", "idle"):
+    for name in ("bench", TENTH, WITH_IDS, WITH_COPIES, JSON_COPIES, "copies"):
         create(bootstrap, name, PARTITIONS)
     producer = Producer({"bootstrap.servers": bootstrap, "linger.ms": 20, "queue.buffering.max.messages": messages})
     for number in range(messages):

@@ -10,12 +10,13 @@ from pathlib import Path
 import pytest
 
 from support.served import TIMEOUT_S
-from support.servers import s3_server
+from support.servers import postgresql_server, s3_server
 from support.sizes import size
 
 ROOT = Path(__file__).parents[3]
 TABLES = {  # the arguments, and the number of lines
     "benchmarks": ("--seconds 0.02 --alone --only single delay consume-1kb tls queues-read three-1mb", 6),
+    "benchmarks.by_hand": ("--scale 0.002 --only route-small inbox-plain-large inbox-batches-small", 6),
     "benchmarks.checkers": ("--scale 0.002 --only cas-worst queue log-memory log-file kafka-memory edn", 6),
     "benchmarks.commands": (f"--environment {sys.prefix} --sizes 40", 10),
     "benchmarks.delay": ("--seconds 0.01 --longest 0.1 --only transactional", 1),
@@ -26,7 +27,7 @@ TABLES = {  # the arguments, and the number of lines
     "benchmarks.simulators": ("--seconds 5 --seeds 1", 2),
     "benchmarks.waiting_keys": ("--messages 200 --probes 2 --only one", 1),
     "benchmarks.wire": ("--seconds 0.0001", 18),
-    "benchmarks.worker": ("--messages 200 --only aiokafka SQLite routed copies-aiokafka live keys", 11),
+    "benchmarks.worker": ("--messages 200 --only aiokafka SQLite live keys", 9),
 }
 GATES = {  # they have goals and an exit code instead of a table of rounds
     "benchmarks.bugs": ("known KIP_106_CLEAN_ELECTION --seconds 0.1", "of 1 bugs found"),
@@ -60,6 +61,12 @@ def test_benchmark_measures_its_rows(module, tmp_path):
     [
         *size([], [("benchmarks", "--seconds 0.02 --alone", 30)]),
         *size([], [("benchmarks.checkers", "--scale 0.002 --only CAS same queue log-memory log-file Kafka edn", 11)]),
+        pytest.param(
+            "benchmarks.by_hand",
+            "--scale 0.002 --only write-small relay-large",
+            4,
+            marks=pytest.mark.skipif(not postgresql_server.find(), reason=postgresql_server.MISSING),
+        ),
         ("benchmarks.worker", "--messages 200 --only faststream --profile", 1),
     ],
 )
