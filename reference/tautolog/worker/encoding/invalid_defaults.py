@@ -46,7 +46,7 @@ class InvalidDefaults:
     def exclusions(self, value: Any) -> Exclusions:
         """The fields in this value that have such a default."""
         parts: Iterable[tuple[Any, Any]]
-        defaults: Mapping[str, object] = {}
+        defaults: Mapping[Any, object] = {}
         if isinstance(value, dict):
             parts = value.items()
         elif isinstance(value, list | tuple | deque):
