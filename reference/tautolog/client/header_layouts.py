@@ -21,7 +21,7 @@ MISSES_PER_LAYOUT: Final = 16
 """Learning a layout costs as much as decoding two records. So records without a common one get little slower."""
 
 
-class _Layout(NamedTuple):
+class _HeaderLayout(NamedTuple):
     """`fields` alternates between one of the `prefixes` and a value."""
 
     fields: Struct
@@ -33,7 +33,7 @@ class HeaderLayouts:
     """Remembers one layout for each size of the headers. Threads may share it."""
 
     def __init__(self) -> None:
-        self._by_size: dict[int, _Layout] = {}
+        self._by_size: dict[int, _HeaderLayout] = {}
         self._misses = 0
 
     def read_headers(self, buffer: Buffer, position: int, count: int, end: int) -> Headers:
@@ -61,4 +61,4 @@ class HeaderLayouts:
         if len(self._by_size) >= MAX_LAYOUTS:
             self._by_size.clear()
         fields = Struct("".join(formats))
-        self._by_size[fields.size] = _Layout(fields, tuple(prefixes), tuple(name for name, _ in headers))
+        self._by_size[fields.size] = _HeaderLayout(fields, tuple(prefixes), tuple(name for name, _ in headers))
