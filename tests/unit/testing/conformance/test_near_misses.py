@@ -51,6 +51,13 @@ class Row(NamedTuple):
     api: str | None = None
 
 
+DESCRIBE_TRANSACTION = Request("describe_transactions", 0, "admin", {"transactional_ids": ["~tx-1"]})
+
+
+def next_epoch(timeout_ms):
+    return Request("init_producer_id", 4, "transactional-1", PRODUCER | {"transaction_timeout_ms": timeout_ms})
+
+
 def join(member_id="", instance_id=None, **values):
     protocols = [{"name": "range", "metadata": {"topics": [{"name": "~a"}]}}]
     member = {"group_id": "~g", "member_id": member_id, "group_instance_id": instance_id, "session_timeout_ms": 60_000}
@@ -309,6 +316,12 @@ ROWS = [
         [create(), share_heartbeat(topics=["~c"]), share_heartbeat(epoch=-1), DELETE_SHARE_OFFSETS],
         fields(responses=[]),
         wrong_requests=[*shared(), DELETE_SHARE_OFFSETS],
+    ),
+    Row(
+        "late-init-forgets-the-outcome",
+        [create(), init(), next_epoch(130_000), add(1), end(epoch=1), next_epoch(120_000), DESCRIBE_TRANSACTION],
+        in_first("transaction_states", transaction_state="Empty", transaction_timeout_ms=120_000),
+        in_first("transaction_states", transaction_state="Empty", transaction_timeout_ms=60_000),
     ),
 ]
 

@@ -113,6 +113,7 @@ def _commit_after_an_abort(case: Case) -> bool:
     Status.BEHAVIOUR,
     "EndTxn error_code: INVALID_TXN_STATE instead of NONE",
     f"{_DESCRIBED}transaction_state: Empty instead of Complete",
+    f"{_DESCRIBED}transaction_timeout_ms: ",
     ends_example=True,
 )
 def _late_init_forgets_the_outcome(case: Case) -> bool:
@@ -124,7 +125,13 @@ def _late_init_forgets_the_outcome(case: Case) -> bool:
         if exchange.request.values["transactional_id"] == name and exchange.request is not case.request
         if outcome_of(exchange.expected) == "ok"
     ]
-    return changes[-1].request.api == "init_producer_id" and is_retry(changes[-1], case)
+    init = changes[-1]
+    if init.request.api != "init_producer_id" or not is_retry(init, case):
+        return False
+    if case.difference.path.endswith("transaction_timeout_ms"):  # the id begins anew, with the timeout of the copy
+        is_forgotten = case.difference.actual_entry["transaction_state"] == "Empty"
+        return bool(is_forgotten and case.difference.actual == init.request.values["transaction_timeout_ms"])
+    return True
 
 
 @allow(
