@@ -134,13 +134,14 @@ def test_redrive_into_a_compacted_topic_serves_only_the_groups_that_lack_the_ori
         worker.on(topic)(update)
         return worker
 
-    async def command(*line):
-        result = await asyncio.to_thread(CliRunner().invoke, tautolog, [*line, "--bootstrap", bootstrap])
+    async def command(*line, stdin=None):
+        result = await asyncio.to_thread(CliRunner().invoke, tautolog, [*line, "--bootstrap", bootstrap], stdin)
         assert result.exit_code == 0, result.output
         return result.stdout
 
     async def catch_up(*some):
-        await shop.send((b"milk", b"1"))
+        # `shop.send` has acks=1, so the following read could end before its record.
+        await command("produce", topic, "--json", stdin='{"key": "milk", "value": "1"}')
         end = json.loads((await command("consume", topic, "--json")).splitlines()[-1])["offset"] + 1
         for env in some:
             await until(partial(reached, env, end))
