@@ -234,6 +234,13 @@ def test_variable_for_logins_permissions_or_the_cluster_is_never_dropped(changes
         ({"KAFKA_REMOTE_STORAGE_ENABLE": "true"}, "meant to keep: KAFKA_REMOTE_STORAGE_ENABLE;"),
         ({"KAFKA_LOG_RETENTION_DAYS": "365"}, "meant to keep: KAFKA_LOG_RETENTION_DAYS;"),
         ({"KAFKA_CFG_LOG_RETENSION_HOURS": "-1"}, "meant to keep: KAFKA_CFG_LOG_RETENSION_HOURS;"),
+        ({"KAFKA_LOG_RENTENTION_HOURS": "-1"}, "meant to keep: KAFKA_LOG_RENTENTION_HOURS;"),
+        ({"KAFKA_CFG_LOG_RETETION_MS": "-1"}, "meant to keep: KAFKA_CFG_LOG_RETETION_MS;"),
+        ({"KAFKA_LOG-RETENTION-MS": "-1"}, "meant to keep: KAFKA_LOG-RETENTION-MS;"),
+        ({"KAFKA_LOGRETENTION_MS": "-1"}, "meant to keep: KAFKA_LOGRETENTION_MS;"),
+        ({"KAFKA_LOG_CLAENUP_POLICY": "delete"}, "meant to keep: KAFKA_LOG_CLAENUP_POLICY;"),
+        ({"KAFKA_LOG_POLICY": "compact"}, "meant to keep: KAFKA_LOG_POLICY;"),
+        ({"KAFKA_OPTS": "-Xmx1G -Dlog.retention.hours=-1"}, "meant to keep: KAFKA_OPTS;"),
         ({"KAFKA_CREATE_TOPIC": "users:1:1:compact"}, "meant to keep: KAFKA_CREATE_TOPIC;"),
         ({"KAFKA_TOPICS": "users:1:1:retention.ms=-1"}, "meant to keep: KAFKA_TOPICS;"),
         ({"KAFKA_LOG_RETENTION_MS": "5", "KAFKA_CFG_LOG_RETENTION_MS": "-1"}, "log.retention.ms different values"),
@@ -247,6 +254,15 @@ def test_variable_for_retention_or_cleanup_is_never_dropped(variables, message):
 def test_variables_of_kubernetes_and_of_other_programs_are_only_named():
     names = "CONTROLLER_SERVICE_HOST", "TLS_PORT", "CONTROLLER_PORT_9093_TCP_ADDR", "ZOOKEEPER_PASSWORD", "JMX_SSL"
     names += "PORT", "CLEANUP_PORT", "RETENTION_SERVICE_HOST", "CONFLUENT_MONITORING_TOPIC_RETENTION_MS", "SEGMENT_MS"
+    names += (
+        "EXTENSION_DIR",
+        "REPLICATION",
+        "CONNECTION_TIMEOUT",
+        "CLEAN_START",
+        "COMPAT_MODE",
+        "RETRIES",
+        "COMPRESSION",
+    )
     said = []
     variables = {f"KAFKA_{name}": "a" for name in names} | {"KAFKA_JAAS_ENABLED": "false", "KAFKA_RETENTION_MS": ""}
     read(warn=said.append, **variables)
@@ -360,9 +376,8 @@ def test_typed_list_loses_no_topic(text, names):
         ("a:3:1,a:retention.ms=5", "replaces a:3:1"),
         ("a,2024", "named 2024"),
         ("a 2024", "named 2024"),
-        ("a:1:1 compact", "named compact"),
+        ("a:1:1 delete", "named delete"),
         ("a:3,1", "named 1"),
-        ("a:1:1,compact", "named compact"),
         ("a:1:1 --if-not-exists", "named --if-not-exists"),
         ("- a:1:1\n- b:1:1", "named -"),
     ],
@@ -370,6 +385,27 @@ def test_typed_list_loses_no_topic(text, names):
 def test_typed_list_with_a_surprising_result_is_reported(text, said):
     (warning,) = topics.surprises(topics.of_variables({topics.VARIABLE: text}))
     assert said in warning
+
+
+@pytest.mark.parametrize(
+    ("text", "said"),
+    [
+        ("a:1:1 compact", "write a:1:1:compact"),
+        ("a:1:1,compact,b", "write a:1:1:compact"),
+        ("a,compact", "write a:compact"),
+        ("a:1:1:compact,b,a:1:1", "a is given twice, and a:1:1 would drop its cleanup.policy"),
+        ("a:retention.ms=-1,a:3:compact", "would drop its retention.ms"),
+    ],
+)
+def test_typed_list_that_would_drop_a_retention_or_a_policy_is_refused(text, said):
+    with pytest.raises(Usage, match=said):
+        topics.read_variable(topics.of_variables({topics.VARIABLE: text}))
+
+
+@pytest.mark.parametrize("text", ["compact,a", "a:1:1,compact:1", "a:compact,a:3:compact", "a:segment.ms=5,a"])
+def test_typed_list_that_keeps_each_retention_and_policy_is_read(text):
+    texts = topics.of_variables({topics.VARIABLE: text})
+    assert topics.read_variable(texts) == topics.read(texts)
 
 
 def test_typed_super_user_that_matches_nobody_is_reported():

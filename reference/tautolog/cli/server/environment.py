@@ -11,6 +11,7 @@ from __future__ import annotations
 import os
 import re
 from collections.abc import Callable, Collection, Mapping
+from difflib import get_close_matches
 from pathlib import Path
 from typing import Final
 
@@ -59,9 +60,12 @@ _PROTECTING: Final = re.compile(
     "_(SASL|JAAS|SSL|TLS|AUTH[A-Z]*|ACLS?|USERS?|USERNAME|PASSWORDS?|SECURITY|PRINCIPAL|KERBEROS|OAUTH[A-Z]*|CERTIFICATE"
     "|QUORUM|VOTERS?|CONTROLLERS?|ROLES?|CLUSTER_ID|ID_COMMAND)(_|$)"
 )
-_KEEPING: Final = re.compile("_(RETEN[A-Z]*|CLEAN_?UP|CLEANER|COMPACT[A-Z]*)(_|$)")
-_KEEPING_IN_VALUE: Final = re.compile(r":(delete,)?compact\b|retention\.(ms|bytes) *=|cleanup\.policy *=")
-"""As in an entry of `KAFKA_CREATE_TOPICS`, whose name may be mistyped."""
+_KEEPING: Final = re.compile("_RETEN|RETENTION|CLEAN.?UP|CLEANER|COMPACT")
+_OFTEN_MISTYPED: Final = ("RETENTION", "CLEANUP")
+_MIN_SIMILARITY: Final = 0.85
+"""That allows one wrong letter, or two that are swapped."""
+_KEEPING_IN_VALUE: Final = re.compile(r"(^|:)(delete,)?compact\b|retention\.[a-z]+ *=|cleanup\.policy *=")
+"""A policy, a Java option or an entry of `KAFKA_CREATE_TOPICS` shows its purpose, whatever its variable's name is."""
 _OF_OTHERS: Final = re.compile(
     r"_(ZOOKEEPER|JMX|REPORTER|REST|LOG4J)_|_SERVICE_(HOST|PORT)(_|$)|_PORT(_\d+_(TCP|UDP)(_[A-Z]+)?)?$"
 )
@@ -228,7 +232,10 @@ def _decides_removals(variable: str, text: str) -> bool:
     name = config_name(variable)
     if name in definitions.topic():
         return definitions.decides_removals(name)
-    return bool(_KEEPING.search(variable) or _KEEPING_IN_VALUE.search(text))
+    if _KEEPING.search(variable.upper()) or _KEEPING_IN_VALUE.search(text):
+        return True
+    words = re.findall("[A-Z]+", variable.upper())
+    return any(get_close_matches(word, _OFTEN_MISTYPED, cutoff=_MIN_SIMILARITY) for word in words)
 
 
 def _with_correction(variable: str) -> str:

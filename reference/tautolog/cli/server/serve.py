@@ -188,7 +188,7 @@ def serve(
         settings["fsync"] = fsync
     settings |= development.defaults(settings, brokers or 1)
     topic_texts = topics.of_variables(os.environ) if from_env or development.dev else []
-    shrinkable = {topic.name for topic in topics.read(topic_texts, f"{topics.VARIABLE}: ")}
+    shrinkable = {topic.name for topic in topics.read_variable(topic_texts)}
     shrinkable -= {topic.name for topic in topics.read(development.topics)}
     topic_texts += development.topics
     first_topics = topics.read(topic_texts)

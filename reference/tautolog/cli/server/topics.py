@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from itertools import pairwise
 from typing import Final
 
@@ -80,6 +80,27 @@ def read(texts: Iterable[str], origin: str = "") -> tuple[CreatableTopic, ...]:
             raise Usage(f"{origin}topic {text}: {error}") from None
         topics[topic.name] = topic
     return tuple(topics.values())
+
+
+def read_variable(texts: Sequence[str]) -> tuple[CreatableTopic, ...]:
+    """`read`, but refuse a surprise that can cost records, because nobody reads the warnings of a container."""
+    topics = read(texts, f"{VARIABLE}: ")
+    earlier: dict[str, set[str]] = {}
+    for before, text in pairwise(["", *texts]):
+        if before and text == "compact":
+            raise Usage(
+                f"{VARIABLE}: to compact the topic {before}, write {before}:compact; "
+                "for a topic named compact, write compact:PARTITIONS"
+            )
+        topic = _topic(text)
+        configs = {config.name for config in topic.configs if definitions.decides_removals(config.name)}
+        if dropped := earlier.get(topic.name, set()) - configs:
+            raise Usage(
+                f"{VARIABLE}: the topic {topic.name} is given twice, and {text} would drop its {min(dropped)}; "
+                "remove one entry"
+            )
+        earlier[topic.name] = configs
+    return topics
 
 
 def surprises(texts: Iterable[str]) -> list[str]:
