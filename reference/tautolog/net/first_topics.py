@@ -32,7 +32,7 @@ def shrunk(
     broker: Broker, topics: Sequence[CreatableTopic], shrinkable: Collection[str], say: Say
 ) -> tuple[CreatableTopic, ...]:
     """Return the topics for a sole node. Many Compose files with one broker have the example `Topic1:1:3`."""
-    # Where it can, the controller chooses the factor, because health then names the topic if the cluster grows.
+    # The controller notes that neither factor is a choice, so health names the topic if the cluster grows.
     factor = 1 if broker.config.is_set(DEFAULT_FACTOR) else -1
     fitting = []
     for topic in topics:
@@ -51,15 +51,6 @@ async def create(
     """Return the reason for each refused topic, when this broker knows all others. The configs name this number of `nodes`."""
     refused: dict[str, str] = {}
     began = time.monotonic()
-    for topic in topics:
-        if (existing := broker.image.topics.get(topic.name)) is not None:
-            differs = any(existing.configs.get(config.name) != config.value for config in topic.configs)
-            if differs or topic.num_partitions not in {-1, len(existing.partitions)}:
-                advice = f"it was left unchanged; to change it, use tautolog topic alter {topic.name}"
-                say(
-                    "warning",
-                    f"topic {topic.name} already exists with a different partition count or configs: {advice}",
-                )
     while missing := [topic for topic in topics if topic.name not in broker.image.topics and topic.name not in refused]:
         waited_s = time.monotonic() - began
         if waited_s < SPREAD_S and sum(not other.fenced for other in broker.image.brokers.values()) < nodes:
@@ -78,7 +69,20 @@ async def create(
                 refused[result.name] = f"{reason}{advice}"
         settled = all(result.error_code in _DONE or result.name in refused for result in results)
         await asyncio.sleep(POLL_S if settled else 1)
+    _warn_of_differences(broker, topics, say)  # only now, because a client of another broker may have been faster
     return refused
+
+
+def _warn_of_differences(broker: Broker, topics: Sequence[CreatableTopic], say: Say) -> None:
+    for topic in topics:
+        if (existing := broker.image.topics.get(topic.name)) is not None:
+            differs = any(existing.configs.get(config.name) != config.value for config in topic.configs)
+            if differs or topic.num_partitions not in {-1, len(existing.partitions)}:
+                advice = f"it was left unchanged; to change it, use tautolog topic alter {topic.name}"
+                say(
+                    "warning",
+                    f"topic {topic.name} already exists with a different partition count or configs: {advice}",
+                )
 
 
 async def _ask(broker: Broker, driver: Driver, topics: list[CreatableTopic]) -> Outcome:
