@@ -36,7 +36,7 @@ def problems(image: Image, config: BrokerConfig, node_id: int) -> Iterator[OwnPr
 def _created_early(image: Image, config: BrokerConfig, factor: int) -> Iterator[OwnProblem]:
     """A cluster cannot know that more brokers will come, so its first topics may have one replica."""
     if config.is_set(DEFAULT_FACTOR):
-        return
+        factor = min(factor, config.get_int(DEFAULT_FACTOR))
     partitions = [
         (topic.name, index)
         for topic in image.topics.values()

@@ -125,6 +125,26 @@ def test_health_names_the_topics_that_were_created_too_early():
     assert world.problems() == []
 
 
+def test_health_names_a_topic_that_got_one_replica_before_the_brokers_for_the_chosen_default_came():
+    """The first container of three does so with `KAFKA_CREATE_TOPICS`, if it is the only voter."""
+    world = Defaults(started=1, settings={"default.replication.factor": "3"})
+    world.create("orders", factor=1)
+    assert world.problems() == []
+    world.start_brokers(2, 3)
+    world.create("chosen", factor=1)
+    (problem,) = world.problems()
+    assert (problem.kind, problem.partitions) == ("few-replicas", [("orders", 0)])
+    world.reassign([1, 2, 3])
+    assert world.problems() == []
+
+
+def test_one_replica_is_not_named_if_it_is_the_chosen_default():
+    world = Defaults(started=1, settings={"default.replication.factor": "1"})
+    world.create("orders")
+    world.start_brokers(2, 3)
+    assert world.problems() == []
+
+
 def upgraded(monkeypatch, **options):
     """A cluster whose topics `orders` and `wide` have the records of 0.13."""
     world = Defaults(**options)

@@ -100,7 +100,8 @@ def topic_records(
     placed = _placement(image, config, topic, chance)
     if isinstance(placed, Refusal):
         return placed
-    records: list[MetadataRecord] = [TopicRecord(topic.name, topic_id, _early_factor(config, topic, len(placed[0])))]
+    early_factor = _early_factor(image, config, topic, len(placed[0]))
+    records: list[MetadataRecord] = [TopicRecord(topic.name, topic_id, early_factor)]
     records += (ConfigRecord(Resource.TOPIC, topic.name, name, value) for name, value in overrides.items())
     records += _partition_records(image, topic_id, 0, placed)
     return records
@@ -192,10 +193,13 @@ def _is_factor_chosen(config: BrokerConfig, topic: CreatableTopic) -> bool:
     return topic.replication_factor != -1 or bool(topic.assignments) or config.is_set(DEFAULT_FACTOR)
 
 
-def _early_factor(config: BrokerConfig, topic: CreatableTopic, factor: int) -> int:
+def _early_factor(image: Image, config: BrokerConfig, topic: CreatableTopic, factor: int) -> int:
     """Return `TopicRecord.early_factor` for a topic that gets `factor` replicas."""
-    is_capped = config.get_int(MAX_FACTOR) > 0
-    return NOT_EARLY if _is_factor_chosen(config, topic) or is_capped or factor == USUAL_FACTOR else factor
+    if config.get_int(MAX_FACTOR) > 0 or factor == USUAL_FACTOR:
+        return NOT_EARLY
+    # One replica is no choice while the only broker is meant to get others. Internal topics have their own warning.
+    is_forced = len(image.brokers) == 1 and default_factor(image, config) > 1 and topic.name not in names.INTERNAL
+    return factor if is_forced or not _is_factor_chosen(config, topic) else NOT_EARLY
 
 
 def _capped(image: Image, brokers: list[int], most: int) -> list[int]:
