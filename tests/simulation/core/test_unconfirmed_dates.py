@@ -5,8 +5,10 @@ import pytest
 from support.clusters.sim_lab import DAY_MS, Lab, commit, files, kinds, restart_with
 from tautolog.core import last_time
 from tautolog.core.configs.definitions import Resource
+from tautolog.core.controller.recovery import ClusterRecovery
 from tautolog.core.quorum import notes
 from tautolog.core.runtime.clock import CONFIRMED
+from tautolog.core.runtime.runtime import Runtime
 from tautolog.sim.clients.transactions import TransactionalProducer
 from tautolog.sim.object_store import URL
 
@@ -212,6 +214,27 @@ def test_compaction_keeps_a_tombstone(config):
         assert has_tombstone()
         confirm(lab)
         assert not has_tombstone()
+
+
+def test_recovery_with_a_wrong_date_does_not_hide_the_jump_from_a_node_without_a_note():
+    """A backup has no note if it is from an old release, or from the first minutes of a cluster."""
+    with Lab(1, SETTINGS) as lab:
+        lab.write(5)
+        broker = lab.broker
+        broker.stop()
+        assert lab.until(lambda: not broker.is_alive)
+        assert not files(broker, f"*{last_time.FILE}")
+        broker.machine.clock.step(YEAR_MS)
+        runtime = Runtime(broker.disk, lab.world.choices.stream("recovery"))
+        runtime.now = broker.machine.clock.instant(lab.world.now_ns)
+        ClusterRecovery(runtime, 1, bytes([*bytes(14), broker.disk.number, 1]), [], restored=True).write()
+        broker.start()
+        lab.run(SETTLED_MS)
+        lab.admin("alter_config", "", {"log.removals.paused": "false"}, Resource.BROKER)
+        lab.run(6000)
+        assert (lab.starts(), kinds(broker)) == ([0], WARNING)
+        confirm(lab)
+        assert lab.starts() == [5]
 
 
 def test_start_after_0_14_counts_from_the_last_time_of_that_release():

@@ -83,6 +83,7 @@ class ClusterRecovery:
         self._metadata = Metadata()
         log, found = self._open(kept_data=kept_data)
         self._losses = log.losses
+        self._last_written_ms = log.opened_timestamp_ms
         self.damaged_from = None if found is None else found.first_missing
         """The offset at which the metadata of this node has a loss."""
         self.position = log.position if found is None else found.end
@@ -245,7 +246,9 @@ class ClusterRecovery:
         known = image.next_producer_id or of_clock - 1  # a lost first block of ids began at an earlier time
         image.next_producer_id = self._unused(known, from_clock.SKIPPED_PRODUCER_IDS, of_clock)
         snapshot = SnapshotId(self.position[1] + SKIPPED_OFFSETS, self._epoch + SKIPPED_EPOCHS)
-        data = snapshots.encode(self._metadata.snapshot(), self.voters, epoch=snapshot.epoch, wall_ms=wall_ms)
+        # A start may compare its date with this timestamp (`last_time.py`), and today's date may be wrong.
+        timestamp_ms = self._last_written_ms or wall_ms
+        data = snapshots.encode(self._metadata.snapshot(), self.voters, epoch=snapshot.epoch, wall_ms=timestamp_ms)
         self._runtime.storage.replace(snapshot.path, data)
         self._runtime.storage.sync_all()
         if self._losses.required == UNKNOWN:  # or else this node would wait for the lost voters before it leads
