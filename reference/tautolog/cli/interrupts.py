@@ -1,4 +1,4 @@
-"""Lets a command clean up when `timeout`, systemd or Kubernetes ends it."""
+"""Lets a command clean up when `timeout`, systemd, Kubernetes or a lost terminal ends it."""
 
 from __future__ import annotations
 
@@ -10,12 +10,16 @@ from contextlib import contextmanager
 
 @contextmanager
 def sigterm_as_ctrl_c() -> Iterator[None]:
-    """In this block or decorated function, SIGTERM raises `KeyboardInterrupt`."""
+    """In this block or decorated function, SIGTERM raises `KeyboardInterrupt`. So does SIGHUP without `nohup`."""
     if threading.current_thread() is not threading.main_thread():  # no other thread gets signals
         yield
         return
-    before = signal.signal(signal.SIGTERM, signal.default_int_handler)
+    numbers = [signal.SIGTERM]
+    if hasattr(signal, "SIGHUP") and signal.getsignal(signal.SIGHUP) == signal.SIG_DFL:  # Windows has none
+        numbers.append(signal.SIGHUP)
+    before = {number: signal.signal(number, signal.default_int_handler) for number in numbers}
     try:
         yield
     finally:
-        signal.signal(signal.SIGTERM, before)
+        for number, handler in before.items():
+            signal.signal(number, handler)

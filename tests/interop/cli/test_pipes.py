@@ -103,11 +103,26 @@ def test_refusal_ends_produce_although_its_input_is_quiet(start, topic, values):
     assert values(topic) == ["one"]
 
 
-def test_sigterm_names_the_last_line_and_writes_no_half_line(start, topic, values):
-    process = start("produce", topic)
+def on_hangup(handler):
+    """A process inherits an ignored signal, so a test must not depend on how pytest was started."""
+    return {"preexec_fn": lambda: signal.signal(signal.SIGHUP, handler)}
+
+
+def test_produce_under_nohup_survives_a_hangup(start, topic, values):
+    process = start("produce", topic, **on_hangup(signal.SIG_IGN))
+    process.stdin.write(b"one\n")
+    wait_for(lambda: values(topic) == ["one"])
+    process.send_signal(signal.SIGHUP)
+    process.communicate(b"two\n", TIMEOUT_S)
+    assert (process.returncode, values(topic)) == (0, ["one", "two"])
+
+
+@pytest.mark.parametrize("name", ["SIGTERM", "SIGHUP"])
+def test_signal_names_the_last_line_and_writes_no_half_line(start, topic, values, name):
+    process = start("produce", topic, **on_hangup(signal.SIG_DFL))
     process.stdin.write(b"one\ntwo\nthr")
     wait_for(lambda: values(topic) == ["one", "two"])
-    process.send_signal(signal.SIGTERM)
+    process.send_signal(signal.Signals[name])
     assert process.wait(TIMEOUT_S) == 130
     assert (
         f"interrupted; written to {topic} before that: 2 records, the last from line 2"

@@ -134,6 +134,16 @@ def test_lines_without_a_response_have_an_unknown_outcome(world, is_interrupted)
 
 
 @calm
+def test_advice_for_expired_records_keeps_them_once(world):
+    run = Commands(world.kafka(1))
+    _, said = run("produce", "new", "--json", stdin=aged(30, 20))
+    assert "they are written; to keep them, run `tautolog topic alter new --config retention.ms=-1" in said
+    assert "produce again only those that the topic no longer has" in said
+    run.ok("topic", "alter", "new", "--config", "retention.ms=-1")
+    assert len(run.values("new")) == 2
+
+
+@calm
 def test_expired_records_get_a_warning_and_fail_if_even_the_newest_is_one(world, monkeypatch):
     kafka = world.kafka(1)
     run = Commands(kafka)

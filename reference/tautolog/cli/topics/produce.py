@@ -186,8 +186,8 @@ class _Ages:
     def _too_old(self, deleted: str) -> str:
         return (
             f"older than retention.ms={self._retention_ms} of topic {self._topic}, so the cluster will soon delete "
-            f"{deleted}; to keep them, run `tautolog topic alter {self._topic} --config retention.ms=-1` before you "
-            "produce them"
+            f"{deleted}; they are written; to keep them, run `tautolog topic alter {self._topic} --config "
+            "retention.ms=-1` now, and produce again only those that the topic no longer has"
         )
 
 
