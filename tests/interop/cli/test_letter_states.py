@@ -161,6 +161,17 @@ def test_topic_that_would_forget_the_states_is_refused(shop):
     assert shop.values() == ["a"]
 
 
+def test_letter_whose_mark_was_deleted_is_not_open_again(shop):
+    shop.fail(b"fraud", b"fraud")
+    shop.letters("discard", "--all")
+    shop.run("topic", "delete-records", f"{shop.dead}.state", "--before", "latest")
+    assert "left out 1 letter" in shop.letters("redrive", "--all")
+    shop.fail(b"seen", b"seen")
+    shop.letters("discard", "--offset", 1)
+    shop.bury(b"new", b"new", shop.put(b"new", b"new"), timestamp=time.time_ns() // 1_000_000 + 1)
+    assert shop.states() == ["unknown", "discarded", "open"]
+
+
 def test_letter_that_its_source_refuses_stays_open(shop):
     shop.fail(b"a", b"a")
     shop.run("topic", "alter", shop.source, "--config", "max.message.bytes=70")
@@ -225,6 +236,22 @@ def test_any_record_in_another_partition_may_be_later_than_a_deleted_message(sho
     shop.run("topic", "alter", shop.source, "--config", "cleanup.policy=compact,delete")
     shop.run("topic", "delete-records", shop.source, "--before", "latest", "--partition", 0)
     assert f"{shop.source}:1:0 may be a later record" in shop.letters("redrive", "--all", code=1)
+
+
+@pytest.mark.parametrize("expired", [1, 5], ids=["at the offset of the message", "before it"])
+def test_restored_source_keeps_its_newer_value(shop, tmp_path, expired):
+    for _ in range(expired):
+        shop.put(b"other", b"")
+    shop.fail(b"tea", b"4")
+    shop.put(b"tea", b"5")
+    shop.fail(b"coffee", b"7")
+    shop.put(b"milk", b"1")
+    shop.run("topic", "delete-records", shop.source, "--before", expired)
+    shop.run("backup", shop.source, tmp_path / "source.gz")
+    shop.run("topic", "delete", shop.source)
+    shop.run("restore", tmp_path / "source.gz", "--config", "cleanup.policy=compact")
+    assert f"{shop.source}:0:1 may be a later record" in shop.letters("redrive", "--all", code=1)
+    assert (shop.values(), shop.states()) == (["4", "5", "7", "1", "7"], ["open", "redriven"])
 
 
 def test_key_whose_tombstone_is_gone_stays_deleted(shop):

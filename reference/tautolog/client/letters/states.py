@@ -21,7 +21,8 @@ an object store or an old backup.
 
 With a maximum retention, both topics may keep their records equally long. A mark is younger than its letter, but Kafka
 deletes whole segments, so the letter can still outlive it. Once marks have expired, a letter without one is therefore
-unknown if it is older than their retention.
+unknown if it is older than their retention. If that has no limit, someone has deleted marks, or has lifted the limit
+since. Such a letter is then unknown unless it is younger than the first remaining mark.
 
 Workers never use the topic, so they need no permission for it. The metadata of a group's offsets would overflow with a
 few hundred marks, and marks in `DEAD` itself would reach its handlers.
@@ -245,10 +246,10 @@ class StateReader:
             raise error
 
         starts, ends = positions.bounds(link, [(state_topic, 0)])
-        if starts[state_topic, 0] > self.position:
-            self._note_expiry(link, state_topic)
-            self.position = starts[state_topic, 0]
         reader = TopicReader(link, state_topic, positions.by_index(ends), committed=False, unreadable=fail)
+        if (start := starts[state_topic, 0]) > self.position:
+            self._note_expiry(link, state_topic, next(reader.read({0: start}), None))
+            self.position = start
         for record in reader.read({0: self.position}):
             try:
                 self.states.add(record.value or b"", record.timestamp)
@@ -257,10 +258,15 @@ class StateReader:
                 link.cluster.warn(f"skipped {place}, which is not the state of a dead letter")
             self.position = record.offset + 1
 
-    def _note_expiry(self, link: Link, state_topic: str) -> None:
+    def _note_expiry(self, link: Link, state_topic: str, first_mark: Fetched | None) -> None:
         known = visible_configs(link, state_topic)
         kept_ms = limit_of(known, RETENTION) if RETENTION in known else min(managed.MAX_RETENTIONS_MS)
-        self.states.expired_before = max(self.states.expired_before, time.time() * 1000 - kept_ms)
+        before = time.time() * 1000
+        if kept_ms < math.inf:
+            before -= kept_ms
+        elif first_mark is not None:
+            before = first_mark.timestamp + 1
+        self.states.expired_before = max(self.states.expired_before, before)
 
 
 def visible_configs(link: Link, topic: str) -> dict[str, configs.Config]:

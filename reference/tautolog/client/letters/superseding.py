@@ -7,6 +7,9 @@ A key moves to another partition when partitions are added, or when two producer
 timestamps order two partitions, so a record there is later unless its timestamp is earlier than that of the message.
 If the source no longer has the message, its timestamp is unknown, and each record in another partition counts.
 
+A source that was restored or created again has other offsets, so a later record may come before the letter's offset.
+If the message is not at that offset, the whole partition is read, and the key's last record counts wherever it is.
+
 The source is read once, from the first letter's message to its end. For each of the letters' keys, only the last two
 values in each partition are kept. A later record with the letter's own value does not count, because it is an earlier
 redrive, or changes nothing.
@@ -57,7 +60,8 @@ class _Key:
 
     last: _Write = _NO_WRITE
     other: _Write = _NO_WRITE
-    is_in_source: bool = False
+    last_in_source: _Write = _NO_WRITE
+    """The other two may be known only from letters."""
 
     def add(self, write: _Write) -> None:
         if write.offset > self.last.offset:
@@ -98,8 +102,10 @@ class LaterRecords:
         self._originals = originals
         self._keys: dict[bytes | None, dict[int, _Key]] = {}
         """By key and partition."""
-        self._timestamps = {(original.partition, original.offset): -1 for original in originals}
+        self._timestamps = dict.fromkeys(originals, -1)
         """Those of the messages, or -1 for one that has not been read."""
+        self._missing = set(originals)
+        """The messages that have not been found at their offsets."""
         self._positions: dict[int, int] = {}
         self._has_looked_back = False
         self._starts: dict[int, int] = {}
@@ -118,20 +124,21 @@ class LaterRecords:
         self._ends = positions.by_index(ends)
         # The first read finds the messages, whose timestamps say how far the other records must be read back.
         unread = self._starts if self._has_looked_back else self._ends
-        firsts = {index: self._positions.get(index, offset) for index, offset in unread.items()}
+        firsts = {index: min(self._positions.get(index, offset), self._ends[index]) for index, offset in unread.items()}
         self._positions = self._read(firsts, self._ends, stable, progress)
         if not self._has_looked_back and (timestamp := self._earliest_timestamp()) is not None:
             since = positions.Position("time", timestamp) if timestamp >= 0 else positions.Position("earliest")
             earlier = positions.by_index(positions.resolve(self._link, since, starts, ends))
-            self._read(earlier, {index: min(firsts[index], end) for index, end in self._ends.items()}, stable, progress)
+            self._read(earlier, firsts, stable, progress)
         self._has_looked_back = True
 
     def _earliest_timestamp(self) -> int | None:
-        """The time from which another partition can supersede a letter. It is None if no letter depends on that."""
+        """The time from which a record that was not read can supersede a letter. It is None if none can."""
         timestamps = [
-            self._timestamps[original.partition, original.offset]
+            self._timestamps[original]
             for original in self._originals
-            if self._ends.keys() != {original.partition} and not self._in_its_partition(original)
+            if original in self._missing or self._ends.keys() != {original.partition}
+            if not self._in_its_partition(original)
         ]
         return min(timestamps, default=None)
 
@@ -159,17 +166,22 @@ class LaterRecords:
     def _note(self, record: Fetched) -> None:
         by_partition = self._keys[record.key]
         key = by_partition.get(record.partition) or by_partition.setdefault(record.partition, _Key())
-        key.add(_Write(record.offset, _digest(record.value), record.timestamp if record.timestamp >= 0 else math.inf))
-        key.is_in_source = True
-        if (record.partition, record.offset) in self._timestamps:
-            self._timestamps[record.partition, record.offset] = record.timestamp
+        write = _Write(record.offset, _digest(record.value), record.timestamp if record.timestamp >= 0 else math.inf)
+        key.add(write)
+        if write.offset > key.last_in_source.offset:
+            key.last_in_source = write
+        assert record.key is not None
+        message = Original(record.partition, record.offset, record.key, record.value)
+        if message in self._missing:
+            self._missing.remove(message)
+            self._timestamps[message] = record.timestamp
 
     def superseding(self, original: Original) -> str | None:
         """Say what supersedes a message, if anything does."""
-        if reason := self._in_its_partition(original):
+        if reason := self._in_its_partition(original) or self._deletion(original):
             return reason
         for partition, write in self._in_other_partitions(original):
-            is_known = write.timestamp < math.inf and self._timestamps[original.partition, original.offset] >= 0
+            is_known = write.timestamp < math.inf and self._timestamps[original] >= 0
             verb = "is" if is_known else "may be"
             return f"{self._topic}:{partition}:{write.offset} {verb} a later record with its key"
         return None
@@ -181,8 +193,18 @@ class LaterRecords:
         offset = key.last_unlike(original.value).offset
         if offset > original.offset:
             return f"{self._topic}:{original.partition}:{offset} is a later record with its key"
+        last = key.last_in_source
+        if original in self._missing and last != _NO_WRITE and last.digest != _digest(original.value):
+            return f"{self._topic}:{original.partition}:{last.offset} may be a later record with its key"
+        return None
+
+    def _deletion(self, original: Original) -> str | None:
+        """Only a read of the whole partition shows that it lacks a key."""
+        if original.partition not in self._ends:
+            return None
+        has_key = self._keys[original.key][original.partition].last_in_source != _NO_WRITE
         was_in_source = self._starts[original.partition] <= original.offset < self._ends[original.partition]
-        if was_in_source and not key.is_in_source and original.value is not None:
+        if was_in_source and not has_key and original.value is not None:
             # Compaction removes the tombstone, too. A source that was created again looks the same.
             return f"{self._topic} no longer has its key, so a later tombstone may have deleted it"
         return None
@@ -193,7 +215,7 @@ class LaterRecords:
             if partition == original.partition:
                 continue
             write = key.last_unlike(original.value)
-            if write != _NO_WRITE and write.timestamp >= self._timestamps[original.partition, original.offset]:
+            if write != _NO_WRITE and write.timestamp >= self._timestamps[original]:
                 yield partition, write
 
     def last_offset(self, original: Original) -> int:
