@@ -239,6 +239,51 @@ def test_key_that_means_all_keys_to_pydantic_drops_no_other_field():
     assert json.loads(encode({"__all__": Review(), "set": Review(stars=5)}))["set"]["stars"] == 5
 
 
+def _by_note(reviews, write):
+    return write(sorted(reviews, key=lambda review: review.note))
+
+
+SortedReviews = Annotated[list[Review], pydantic.WrapSerializer(_by_note)]
+
+
+@pytest.mark.parametrize(
+    ("hint", "wrap"),
+    [
+        (SortedReviews, lambda reviews: reviews),
+        (SortedReviews | None, lambda reviews: reviews),
+        (dict[str, SortedReviews], lambda reviews: {"tea": reviews}),
+        (RootModel[SortedReviews], lambda reviews: reviews),
+    ],
+)
+def test_serializer_that_sorts_a_list_loses_no_field_of_another_item(hint, wrap):
+    page = pydantic.create_model("Page", reviews=hint, best=Review)
+    sent = page(reviews=wrap([Review(note="b"), Review(note="a", stars=5)]), best=Review())
+    assert b'{"note":"a","stars":5}' in encode(sent)
+    assert json.loads(encode(sent))["best"] == {"note": None}
+
+
+def test_model_serializer_gets_all_fields():
+    class Renamed(Review):
+        @pydantic.model_serializer(mode="wrap")
+        def rename(self, write):
+            return {"rating": write(self)["stars"]}
+
+    assert encode(Renamed()) == b'{"rating":null}'
+
+
+@pytest.mark.filterwarnings("ignore:Pydantic serializer warnings")
+@pytest.mark.parametrize(("hint", "assigned"), [(Decimal, 19.9), (dt.datetime, "2020-01-01T00:00:00+00:00")])
+def test_assigned_value_that_only_gets_its_declared_type_is_sent(hint, assigned):
+    model = pydantic.create_model("Model", name=Checked, field=(hint | None, None))
+    assert json.loads(encode(model(name="tea").model_copy(update={"field": assigned})))["field"] == assigned
+
+
+@pytest.mark.filterwarnings("ignore:Pydantic serializer warnings")
+def test_assigned_value_that_a_validator_would_convert_is_refused():
+    with pytest.raises(TypeError, match=r"Charge\.amount"):
+        encode(Charge(amount=0).model_copy(update={"amount": 19.9}))
+
+
 def test_cycle_is_an_error():
     value = []
     value.append(value)

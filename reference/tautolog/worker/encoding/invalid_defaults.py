@@ -5,13 +5,16 @@ a class that is generated from OpenAPI. pydantic writes both, and the same class
 "<UNSET>" for a text. Without the field, the receiver has the default again.
 
 A valid default is written, because a consumer in another language does not know it.
+
+Nothing is left out of what a serializer of the application gets. It may need the field. It may also sort a list, and
+pydantic, which excludes by the index, would then drop the field of another item.
 """
 
 from __future__ import annotations
 
 import dataclasses
 from collections import deque
-from collections.abc import Iterable, Mapping
+from collections.abc import Container, Iterable, Mapping
 from enum import Enum
 from typing import Any, Self, cast
 
@@ -20,40 +23,55 @@ from pydantic_core import SchemaError, SchemaSerializer, SchemaValidator, Valida
 
 from tautolog.worker.encoding.exclusions import ALL_KEYS, SCALARS, Exclusions
 from tautolog.worker.encoding.read_back import has_serializer, has_validator
-from tautolog.worker.values.core_schemas import OBJECTS, Schema, all_schemas, declared_fields, definitions, layers
+from tautolog.worker.values.core_schemas import (
+    NO_SCHEMAS,
+    OBJECTS,
+    Schema,
+    all_schemas,
+    declared_fields,
+    definitions,
+    layers,
+)
+
+_CLASSES = frozenset({"model", "dataclass"})
 
 
 class InvalidDefaults:
-    """The invalid defaults of a class, and of the classes in its fields."""
+    """The invalid defaults of a class, and of the classes in its fields. `serialized` fields have a serializer."""
 
-    def __init__(self, by_class: Mapping[type, Mapping[str, object]]) -> None:
+    def __init__(self, by_class: Mapping[type, Mapping[str, object]], serialized: Mapping[type, set[str]]) -> None:
         self._by_class = by_class
+        self._serialized = serialized
 
     @classmethod
     def of(cls, root: Schema) -> Self | None:
         """Return those of the class with this core schema, or None if all defaults are valid."""
         named = definitions(root)
         by_class: dict[type, dict[str, object]] = {}
+        serialized: dict[type, set[str]] = {}
         for schema, config in all_schemas(root, {}):
-            if schema["type"] in {"model", "dataclass"} and schema["cls"] not in by_class:
+            if schema["type"] in _CLASSES and schema["cls"] not in by_class:
                 by_class[schema["cls"]] = {
                     name: field["schema"]["default"]
                     for name, field in _fields(schema, named).items()
-                    if _has_invalid_default(field, config, named)
+                    if not has_serializer(schema) and _has_invalid_default(field, config, named)
                 }
-        return cls(by_class) if any(by_class.values()) else None
+                serialized[schema["cls"]] = _serialized_fields(schema, named)
+        return cls(by_class, serialized) if any(by_class.values()) else None
 
     def exclusions(self, value: Any) -> Exclusions:
         """The fields in this value that have such a default."""
         parts: Iterable[tuple[Any, Any]]
         defaults: Mapping[Any, object] = {}
+        serialized: Container[Any] = ()
         if isinstance(value, dict):
             parts = value.items()
         elif isinstance(value, list | tuple | deque):
             parts = enumerate(value)
-        elif isinstance(value, RootModel):
-            return self.exclusions(value.root)
         elif declared := next((base for base in type(value).__mro__ if base in self._by_class), None):
+            serialized = self._serialized[declared]
+            if isinstance(value, RootModel):
+                return {} if "root" in serialized else self.exclusions(value.root)
             defaults = self._by_class[declared]
             parts = _contents(value)
         else:
@@ -62,7 +80,9 @@ class InvalidDefaults:
         for key, part in parts:
             if key in defaults and type(part) is type(defaults[key]) and part == defaults[key]:
                 exclusions[key] = True
-            elif type(part) not in SCALARS and key != ALL_KEYS and (inner := self.exclusions(part)):
+            elif type(part) in SCALARS or key == ALL_KEYS or key in serialized:
+                continue
+            elif inner := self.exclusions(part):
                 exclusions[key] = inner
         return exclusions
 
@@ -77,6 +97,31 @@ def _fields(schema: Schema, named: Mapping[str, Schema]) -> Mapping[str, Schema]
     if schema.get("root_model"):
         return {}
     return next((declared_fields(layer) for layer in layers(schema, named) if layer["type"] in OBJECTS), {})
+
+
+def _serialized_fields(schema: Schema, named: Mapping[str, Schema]) -> set[str]:
+    """The fields of a class that pass through a serializer, as a whole or in a part."""
+    fields = {"root": schema} if schema.get("root_model") else _fields(schema, named)
+    if has_serializer(schema):
+        return set(fields)
+    return {name for name, field in fields.items() if _contains_serializer(field["schema"], named, set())}
+
+
+def _contains_serializer(part: Any, named: Mapping[str, Schema], visited: set[str]) -> bool:
+    """Look into the containers of a field. A class within it has its own entry."""
+    if isinstance(part, list | tuple):
+        return any(_contains_serializer(child, named, visited) for child in part)
+    if not isinstance(part, dict):
+        return False
+    if not isinstance(part.get("type"), str):
+        return _contains_serializer(list(part.values()), named, visited)
+    if has_serializer(part):
+        return True
+    if part["type"] == "definition-ref" and part["schema_ref"] not in visited:
+        visited.add(part["schema_ref"])
+        return _contains_serializer(named[part["schema_ref"]], named, visited)
+    children = [child for key, child in part.items() if key not in NO_SCHEMAS]
+    return part["type"] not in _CLASSES and _contains_serializer(children, named, visited)
 
 
 def _has_invalid_default(field: Schema, config: Schema, named: Mapping[str, Schema]) -> bool:

@@ -15,6 +15,7 @@ from functools import partial
 from operator import attrgetter
 from typing import Any, Final
 
+from pydantic import PydanticUserError, TypeAdapter
 from pydantic_core import from_json
 
 from tautolog.worker.values.core_schemas import Schema
@@ -108,7 +109,7 @@ def _first_change(written: Any, rewritten: Any, sent: Any, read: Any) -> Path | 
     elif isinstance(written, list) and isinstance(rewritten, list) and len(written) == len(rewritten):
         steps = list(range(len(written)))
     else:
-        return ()
+        return None if _only_got_its_type(written, sent, read) else ()
     for step in steps:
         path = _first_change(*(_part(whole, step) for whole in (written, rewritten, sent, read)))
         if path is not None:
@@ -120,6 +121,16 @@ def _are_equal(sent: Any, read: Any) -> bool:
     try:
         return bool(sent == read)
     except (TypeError, ValueError, ArithmeticError):  # an array of NumPy, or a signalling NaN
+        return False
+
+
+def _only_got_its_type(written: Any, sent: Any, read: Any) -> bool:
+    """An assignment is not checked, so a `Decimal` field may hold 19.9. To read that as `Decimal` changes nothing."""
+    if type(sent) is type(read) or not isinstance(sent, str | int | float):
+        return False
+    try:
+        return _are_equal(TypeAdapter(type(read)).validate_python(written), read)
+    except (ValueError, PydanticUserError):
         return False
 
 

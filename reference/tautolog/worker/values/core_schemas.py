@@ -13,7 +13,8 @@ OBJECTS: Final = frozenset({"model-fields", "typed-dict", "dataclass-args"})
 """The schemas that have fields."""
 ATTRS_CLASS: Final = "tautolog_attrs_class"
 """The key of the metadata in which the schema of an attrs class has this class."""
-_NO_SCHEMAS: Final = frozenset({"default", "metadata", "serialization", "expected", "custom_error_context"})
+NO_SCHEMAS: Final = frozenset({"default", "metadata", "serialization", "expected", "custom_error_context"})
+"""The keys of a schema under which no schema for validation stands."""
 _COMPLETE: Final = "__pydantic_complete__"
 
 
@@ -23,7 +24,7 @@ def all_schemas(part: Any, config: Schema) -> Iterator[tuple[Schema, Schema]]:
         if isinstance(part.get("type"), str):
             config = part.get("config", config)
             yield part, config
-            part = {key: child for key, child in part.items() if key not in _NO_SCHEMAS}
+            part = {key: child for key, child in part.items() if key not in NO_SCHEMAS}
         part = list(part.values())
     if isinstance(part, list | tuple):
         for child in part:
@@ -74,7 +75,7 @@ def rewritten(part: Any, change: Callable[[Schema], Schema]) -> Any:
         return part
     if not isinstance(part.get("type"), str):
         return {key: rewritten(child, change) for key, child in part.items()}
-    return change({key: child if key in _NO_SCHEMAS else rewritten(child, change) for key, child in part.items()})
+    return change({key: child if key in NO_SCHEMAS else rewritten(child, change) for key, child in part.items()})
 
 
 def validator_of(root: Schema) -> SchemaValidator:
