@@ -284,3 +284,22 @@ def test_event_loop_does_not_wait_for_the_writer_of_another_process(store, path,
     first, second = (index for index, (text, _) in enumerate(statements) if text.startswith("BEGIN"))
     assert statements[first - 1][0] == "PRAGMA busy_timeout = 0"
     assert statements[second][1] is not threading.current_thread()
+
+
+@pytest.mark.quick
+def test_event_loop_commits_nothing_to_an_attached_database(store, path, run):
+    """Without a write-ahead log, that commit syncs, and waits for the readers of other processes."""
+    threads = set()
+    store._connection.set_trace_callback(lambda text: text == "COMMIT" and threads.add(threading.current_thread()))
+
+    async def scenario():
+        for offset in range(3):
+            async with store.transaction(Progress({ORDERS: [range(offset, offset + 1)]}), {}) as connection:
+                if offset == 0:
+                    connection.execute("ATTACH ? AS archive", [str(path.with_name("archive.db"))])
+                    connection.execute("CREATE TABLE archive.sales (number)")
+                connection.execute("INSERT INTO archive.sales VALUES (?)", [offset])
+
+    run(scenario())
+    assert threads
+    assert threading.current_thread() not in threads

@@ -136,6 +136,7 @@ class SqliteStore(Store):
         self._leases_cleaned = 0.0
         self._commits_in_loop = 0
         self._may_restart_log = True  # the first commit after a checkpoint syncs the header of the log
+        self._has_attached = False  # a commit to a handler's other database may sync, and wait for its readers
 
     async def open(self) -> None:
         """Open the file, or create it."""
@@ -286,7 +287,7 @@ class SqliteStore(Store):
         """Commit the transaction of a handler, in a thread if that may sync."""
         access.open = False
         commit = partial(self._commit, access, progress)
-        may_sync = may_checkpoint or self._may_restart_log
+        may_sync = may_checkpoint or self._may_restart_log or self._has_attached
         self._may_restart_log = may_checkpoint
         if may_checkpoint:
             self._commits_in_loop = 0
@@ -642,6 +643,7 @@ class SqliteStore(Store):
 
     def _authorize(self, action: int, what: str | None, value: str | None, *_: str | None) -> int:
         """Ignore a handler's own commit and rollback, but remember them."""
+        self._has_attached |= action == sqlite3.SQLITE_ATTACH
         if not self._in_handler:
             return sqlite3.SQLITE_OK
         if action != sqlite3.SQLITE_TRANSACTION:
