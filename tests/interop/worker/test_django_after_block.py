@@ -749,3 +749,32 @@ def test_record_of_on_commit_that_kafka_refuses_waits_in_the_outbox(project, ser
     call(send_on_commit_to_a_missing_topic, schema.url, broker.bootstrap)
     headers = schema.ask("DELETE FROM tautolog_outbox WHERE topic = 'no-receipts-yet' RETURNING headers")
     assert len(set(headers)) == 3  # each has an id of its own
+
+
+def send_from_a_task_that_on_commit_starts(url, bootstrap):
+    worker, sending = Worker("tasks", guarantee="inbox", store=url, bootstrap=bootstrap), []
+
+    async def send():
+        await worker.send("notices", "paid")
+
+    async def scenario():
+        loop = asyncio.get_running_loop()
+
+        @worker.on("bills")
+        def handler(message):
+            task = context_of(message)
+            with task.block():
+                task.transaction.on_commit(lambda: sending.append(asyncio.run_coroutine_threadsafe(send(), loop)))
+
+        await worker.send("bills", 1)
+        async with running(worker):
+            await until(lambda: sending)
+            await asyncio.wrap_future(sending[0])
+
+    asyncio.run(scenario())
+    return len(sending)
+
+
+def test_task_that_on_commit_starts_in_the_workers_loop_can_send(project, broker):
+    schema, call = project
+    assert call(send_from_a_task_that_on_commit_starts, schema.url, broker.bootstrap) == 1

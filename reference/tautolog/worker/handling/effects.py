@@ -15,6 +15,7 @@ import asyncio
 import contextlib
 import itertools
 import logging
+import threading
 import time
 from collections.abc import Awaitable, Callable, Mapping
 from concurrent.futures import Executor
@@ -292,13 +293,18 @@ class EffectsInStore(Effects):
         if progress.sent and self._store.outbox:
             self._store.outbox.added()
         if functions := list(filter(callable, journal.entries)):
-            after_commit = self._after_commit(job, messages) if self._store.outbox else None
-            for function in functions:
-                await self._call_after_commit(job.runner, partial(_call_and_log, function, after_commit))
+            ended = threading.Event()  # a task that outlives the functions may also outlive the store
+            after_commit = self._after_commit(job, messages, ended) if self._store.outbox else None
+            try:
+                for function in functions:
+                    await self._call_after_commit(job.runner, partial(_call_and_log, function, after_commit))
+            finally:
+                ended.set()
 
-    def _after_commit(self, job: Job, messages: list[Message]) -> AfterCommit:
+    def _after_commit(self, job: Job, messages: list[Message], ended: threading.Event) -> AfterCommit:
         """The message is finished, so no retry would repeat a record that Kafka does not take. The outbox keeps it."""
         loop = asyncio.get_running_loop()
+        loop_thread = threading.get_ident()
         numbers = itertools.count()
 
         async def save(record: Record) -> None:
@@ -308,7 +314,14 @@ class EffectsInStore(Effects):
             await self._store.save(Progress(sent=[entry_of(record)]), {})
             self._store.outbox.added()
 
-        return AfterCommit(self._outgoing, lambda record: asyncio.run_coroutine_threadsafe(save(record), loop).result())
+        def wait_for_save(record: Record) -> None:
+            asyncio.run_coroutine_threadsafe(save(record), loop).result()
+
+        def can_save() -> bool:
+            """A task that a function starts inherits its context. In the worker's loop, it would wait for itself."""
+            return threading.get_ident() != loop_thread and not ended.is_set()
+
+        return AfterCommit(self._outgoing, wait_for_save, can_save)
 
     async def _call_after_commit(self, runner: HandlerTask, function: Callable[[], object]) -> None:
         """The function occupies the runner as a handler does, so `hangs.py` must see it as an attempt."""

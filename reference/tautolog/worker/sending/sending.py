@@ -56,10 +56,14 @@ GivenHeaders = Mapping[str, bytes | str | None] | Iterable[tuple[str, bytes | st
 
 
 class AfterCommit(NamedTuple):
-    """Where the records of a worker go after the commit of a message. `save` returns when the outbox has the record."""
+    """Where the records of a worker go after the commit of a message.
+
+    `save` returns when the outbox has the record. `can_save` says whether the caller may wait for that.
+    """
 
     outgoing: Outgoing
     save: Callable[[Record], None]
+    can_save: Callable[[], bool]
 
 
 def record_of(
@@ -364,7 +368,7 @@ class Outgoing:
             raise SendError(NOT_OF_ATTEMPT)
         if (after_commit := AFTER_COMMIT.get()) is not None:
             log.warning(CRASH_LOSES_CALLBACK, record.topic)
-            if after_commit.outgoing is self:  # another worker may have another cluster
+            if after_commit.outgoing is self and after_commit.can_save():  # another worker may have another cluster
                 Outbox().trace(record)
                 after_commit.save(record)
                 return Sent()
