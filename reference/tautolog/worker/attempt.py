@@ -7,6 +7,8 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable, Container
 from contextvars import ContextVar
 
+from tautolog.worker.call_sites import CallSite, begins_iteration, call_site
+
 REVOKED = "this transaction is revoked: the attempt of its handler has ended, or the worker has lost the partition"
 
 
@@ -39,6 +41,9 @@ class Journal:
         ambiguous: The part of `after_commit` whose next transaction was rolled back. "Insert, commit, send" and "send,
             insert, commit" make the same calls in the middle of a loop, so `handling/ambiguous_records.py` decides.
         after_last_commit: The part of `after_commit` that no statement or block of the handler has followed.
+        call_sites: For the indexes of `after_commit`, where the handler has added the entry.
+        before_next_work: Those that `note_next_work` has not followed yet.
+        ends_iteration: Those after which a loop went round before the handler's next work.
         entered: The messages for which the handler has entered Django's `atomic(message)`.
         has_cleanup: A write after that block may release what the handler has claimed before it (`handling/undone_cleanups.py`).
         finalizers: Blocking functions to call when the transaction has ended, with or without a commit.
@@ -55,6 +60,9 @@ class Journal:
         self.after_commit: set[int] = set()
         self.ambiguous: set[int] = set()
         self.after_last_commit: set[int] = set()
+        self.call_sites: dict[int, CallSite] = {}
+        self.before_next_work: list[int] = []
+        self.ends_iteration: set[int] = set()
         self.entered: set[object] = set()
         self.has_cleanup = False
         self.finalizers: list[Callable[[], None]] = []
@@ -64,6 +72,21 @@ class Journal:
         with contextlib.suppress(IndexError):
             while True:
                 self.finalizers.pop()()
+
+    def note_after_commit(self, index: int) -> None:
+        """The handler has added this entry after a commit, and before any further work."""
+        site = call_site()
+        latest = self.call_sites.get(index - 1)
+        self.call_sites[index] = latest if site == latest else site  # the entries of a loop share one list
+        self.after_commit.add(index)
+        self.after_last_commit.add(index)
+        self.before_next_work.append(index)
+
+    def note_next_work(self, *, began_earlier: bool = False) -> None:
+        """The handler runs a statement, or changes a session. With `began_earlier`, its beginning is unknown."""
+        indexes, self.before_next_work = self.before_next_work, []
+        site = call_site() if indexes and not began_earlier else []
+        self.ends_iteration.update(index for index in indexes if begins_iteration(self.call_sites[index], site))
 
     @property
     def unstamped(self) -> int:

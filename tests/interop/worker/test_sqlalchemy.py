@@ -512,6 +512,45 @@ def test_each_committed_row_of_a_loop_has_its_record(taken, own_engine, after_co
     assert (client.errors, values(client), names(taken)) == ([], ["a", "b", "c"], ["a", "b", "c", "taken"])
 
 
+@pytest.mark.parametrize("loads", [False, True])
+def test_record_of_a_committed_row_is_sent_if_the_last_row_fails(taken, loads):
+    worker = Worker("shop", guarantee="inbox")
+
+    @worker.on("orders")
+    def handler(_):
+        with Session(helper.create_engine()) as session:
+            for name in ["a", "taken"]:
+                try:
+                    session.add(entry := Entry(name=name))
+                    session.commit()
+                    worker.send("out", entry.name if loads else name)
+                except exc.IntegrityError:
+                    session.rollback()
+
+    with TestClient(worker, store=taken.url) as client:
+        client.send("orders", 1)
+    assert (values(client), names(taken)) == (["a"], ["a", "taken"])
+
+
+@pytest.mark.parametrize("loads", [False, True])
+def test_row_that_the_next_iteration_flushes_keeps_its_record_from_being_sent(taken, loads):
+    worker = Worker("shop", guarantee="inbox")
+
+    @worker.on("orders")
+    def handler(_):
+        with Session(helper.create_engine()) as session, contextlib.suppress(exc.IntegrityError):
+            session.add(first := Entry(name="first"))
+            for name in NAMES:
+                session.commit()
+                worker.send("out", name, key=first.name if loads else None)
+                session.add(Entry(name=name))
+
+    with TestClient(worker, store=taken.url) as client:
+        client.send("orders", 1)
+    assert (values(client), names(taken)) == ([], ["taken"])
+    assert "may belong to either" in client.dead_letters[0].reason
+
+
 @pytest.mark.parametrize("opened", [Session, Engine.connect])
 def test_record_between_a_commit_and_a_failed_row_is_refused(taken, opened):
     worker, engine = Worker("shop", guarantee="inbox"), helper.create_engine()

@@ -357,6 +357,71 @@ def test_loop_with_commits_has_a_record_for_each_row_or_is_refused(schema, order
                 assert len(rows) == states.count("good")
 
 
+@pytest.mark.parametrize("awaited", [False, True])
+@pytest.mark.parametrize("has_status", [False, True])
+@pytest.mark.parametrize("lines", [["a", "bad"], ["a", "bad", "c"], ["bad", "b", "bad", "d", "bad"]])
+def test_record_at_the_end_of_an_iteration_outlives_the_rollback_of_the_next(schema, lines, has_status, awaited):
+    schema.ask("CREATE TABLE lines (name text CHECK (name <> 'bad'))")
+    worker = Worker("shop", guarantee="inbox")
+
+    def plain(message):
+        connection = message.transaction
+        for line in lines:
+            try:
+                connection.execute("INSERT INTO lines VALUES (%s)", [line])
+                connection.commit()
+                worker.send("out", line)
+            except psycopg.IntegrityError:
+                connection.rollback()
+        if has_status:
+            connection.execute("SELECT 1")
+
+    async def import_line(connection, line):
+        await connection.execute("INSERT INTO lines VALUES (%s)", [line])
+        await connection.commit()
+        await worker.send("out", line)
+
+    async def with_a_function(message):
+        for line in lines:
+            try:
+                await import_line(message.transaction, line)
+            except psycopg.IntegrityError:
+                await message.transaction.rollback()
+        if has_status:
+            await message.transaction.execute("SELECT 1")
+
+    worker.on("orders")(with_a_function if awaited else plain)
+    with TestClient(worker, store=schema.url) as client:
+        client.send("orders", 1)
+    rows = sorted(name for (name,) in schema.ask("SELECT name FROM lines"))
+    assert values(client.sent) == rows == [line for line in lines if line != "bad"]
+
+
+def test_closing_record_excuses_no_record_of_a_failed_row(schema):
+    schema.ask("CREATE TABLE lines (name text CHECK (name <> 'bad'))")
+    worker = Worker("shop", guarantee="inbox")
+
+    @worker.on("orders")
+    def handler(message):
+        connection = message.transaction
+        connection.execute("INSERT INTO lines VALUES ('begun')")
+        connection.commit()
+        for line in ["a", "bad", "c"]:
+            try:
+                worker.send("out", line)
+                connection.execute("INSERT INTO lines VALUES (%s)", [line])
+            except psycopg.IntegrityError:
+                connection.rollback()
+                connection.execute("INSERT INTO lines VALUES ('failed')")
+            connection.commit()
+        worker.send("out", "finished")
+
+    with TestClient(worker, store=schema.url) as client:
+        client.send("orders", 1)
+    assert (values(client.sent), schema.ask("SELECT name FROM lines")) == ([], [])
+    assert "may belong to either" in client.dead_letters[0].reason
+
+
 def test_rollback_right_after_a_commit_leaves_its_record(schema):
     worker = Worker("shop", guarantee="inbox")
 

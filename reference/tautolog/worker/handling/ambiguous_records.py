@@ -7,12 +7,17 @@ Two usual loops make the same calls there:
 
 To drop the record would lose one in the first loop, and to keep it would invent one in the second. So the message is
 rejected, and neither its rows nor its records are committed. Only a handler that shows the first order from its
-beginning to its end is spared: each of its records for the topic follows a commit, and no statement follows the last.
+beginning to its end is spared. Each of its records for the topic follows a commit, and the source shows one of these:
+
+* The loop went round between the record and the next transaction, so the record has ended its iteration.
+* The same lines have also sent a record that no statement follows, so they announce no statement. A record from other
+  lines proves nothing, because the second loop may end with a summary.
 """
 
 from __future__ import annotations
 
 from tautolog.worker.attempt import Journal
+from tautolog.worker.call_sites import is_same
 from tautolog.worker.errors import Reject
 from tautolog.worker.message import Record
 
@@ -44,4 +49,12 @@ def _only_reports_commits(journal: Journal, topic: str) -> bool:
         for index, entry in enumerate(journal.entries)
         if isinstance(entry, Record) and entry.topic == topic and index not in journal.handling
     }
-    return indexes <= journal.after_commit and bool(indexes & journal.after_last_commit - journal.ambiguous)
+    if not indexes <= journal.after_commit:
+        return False
+    sites = journal.call_sites
+    last = indexes & journal.after_last_commit - journal.ambiguous
+    return all(
+        index in journal.ends_iteration or any(is_same(sites[index], sites[other]) for other in last)
+        for index in journal.ambiguous
+        if _topics(journal, [index]) == [topic]
+    )

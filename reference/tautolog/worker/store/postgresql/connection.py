@@ -248,7 +248,9 @@ class Attempt(Revocable):
         """The handler runs a statement, or begins a block."""
         if not self._unseen:
             self.since_commit = None
-            self.journal.after_last_commit.clear()
+            if self.journal.after_last_commit:
+                self.journal.note_next_work()
+                self.journal.after_last_commit.clear()
 
     def note_outermost_block(self) -> None:
         """A `with` block begins a transaction. Its rollback must spare the entries from before it, which no statement precedes."""
@@ -282,8 +284,7 @@ class Attempt(Revocable):
         if self.failed_at is not None:
             self.kept.add(index)
         elif (sessions := self.since_commit) is not None and not any(has_begun() for has_begun in sessions):
-            journal.after_commit.add(index)
-            journal.after_last_commit.add(index)
+            journal.note_after_commit(index)
         elif not self._changed and follows(handled, self.error):  # `except: rollback(); send()`
             journal.after_failure.add(index)
 

@@ -55,6 +55,8 @@ def install() -> None:
                 kind.close = _CloseWithException(kind.close)  # type: ignore[method-assign, assignment]  # see above
         event.listen(Engine, "begin", _connection_begins)
         event.listen(Session, "after_transaction_create", _session_begins)
+        event.listen(Session, "before_attach", _changing)
+        event.listen(Session, "before_flush", _changing)
         event.listen(Session, "do_orm_execute", _executing)
 
 
@@ -136,6 +138,7 @@ def _session_begins(_session: Session, transaction: SessionTransaction) -> None:
     """A session also begins a transaction to load an attribute. That one counts only when it has a change."""
     if not isinstance(attempt := RUNNING.get(), Attempt) or attempt.since_commit is None:
         return
+    attempt.journal.note_next_work()
     is_block = transaction.origin is not SessionTransactionOrigin.AUTOBEGIN
     reference = ref(transaction)  # a forgotten session must be able to end
 
@@ -144,6 +147,12 @@ def _session_begins(_session: Session, transaction: SessionTransaction) -> None:
         return found is not None and found.is_active and (is_block or has_changes(found.session))
 
     attempt.since_commit.append(has_begun)
+
+
+def _changing(session: Session, *_: object) -> None:
+    """The session gets a new object, or flushes. A change that it has already may be from an earlier iteration."""
+    if isinstance(attempt := RUNNING.get(), Attempt) and attempt.journal.before_next_work:
+        attempt.journal.note_next_work(began_earlier=has_changes(session))
 
 
 def _executing(state: ORMExecuteState) -> Result[Any] | None:
