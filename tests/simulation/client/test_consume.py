@@ -108,6 +108,8 @@ def test_open_transaction_that_does_not_end_is_named(world):
     values, _, failure = consumed(kafka)
     assert sorted(values) == ["a", "other"]
     assert "incomplete after 120 s, because an open transaction hides t:0 from offset 2 on" in failure
+    last_values, _, same_failure = consumed(kafka, "--from", "-1")
+    assert (sorted(last_values), same_failure) == (["a", "other"], failure)
     with connect(client(kafka, warnings)) as link:
         reader = TopicReader(link, "t", None, committed=True, unreadable=pytest.fail)
         reader.positions = {0: 0}

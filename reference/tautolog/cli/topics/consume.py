@@ -112,10 +112,16 @@ def consume(
             link = stack.enter_context(connect(cluster, CHANGE_MS))
             partitions = positions.partitions_of(link, topic, wanted)
             starts, ends = positions.bounds(link, partitions)
+            hidden = None
             if position.kind == "latest":  # the records of an open transaction are still to come
                 begins = all_offsets(link, partitions, LATEST, committed=committed)
             else:
-                begins = first_to_read(link, position, starts, ends, committed=committed, waits=not follow)
+                try:
+                    begins = first_to_read(link, position, starts, ends, committed=committed, waits=not follow)
+                except HiddenRecords as error:  # the count of `-N` has waited in vain, so print what can be read
+                    hidden = error
+                    starts, ends = positions.bounds(link, partitions, committed=True)
+                    begins = first_to_read(link, position, starts, ends, committed=True)
             if group is not None and wanted:
                 begins.update(committed_offsets(link, group, partitions))
             last = None if follow else positions.by_index(ends)
@@ -132,6 +138,8 @@ def consume(
             else:
                 member.join(positions.by_index(begins))
             _print(fetcher, member, write, cluster.warn, follow=follow)
+        if hidden is not None:
+            raise hidden
         gaps.fail_if_any()
         if decoding is not None:
             decoding.fail_if_any()
