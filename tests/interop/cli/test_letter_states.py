@@ -148,8 +148,9 @@ def test_letters_that_are_restored_without_their_states_are_unknown(shop):
     wait_for(lambda: shop.client.create(shop.dead) == 0)
     shop.bury(b"fraud", b"fraud", 0)
     shop.bury(b"new", b"new", 1, timestamp=2)
-    assert "select them with --state unknown" in shop.letters("redrive", "--all")
+    assert "select them with --state unknown" in shop.letters("redrive", "--all", code=1)
     assert (shop.values(), shop.states()) == (["fraud", "new"], ["unknown", "redriven"])
+    shop.letters("redrive", "--state", "open")
     shop.letters("discard", "--state", "unknown")
     assert shop.states() == ["discarded", "redriven"]
 
@@ -165,7 +166,7 @@ def test_letter_whose_mark_was_deleted_is_not_open_again(shop):
     shop.fail(b"fraud", b"fraud")
     shop.letters("discard", "--all")
     shop.run("topic", "delete-records", f"{shop.dead}.state", "--before", "latest")
-    assert "left out 1 letter" in shop.letters("redrive", "--all")
+    assert "left out 1 letter" in shop.letters("redrive", "--all", code=1)
     shop.fail(b"seen", b"seen")
     shop.letters("discard", "--offset", 1)
     shop.bury(b"new", b"new", shop.put(b"new", b"new"), timestamp=time.time_ns() // 1_000_000 + 1)

@@ -19,7 +19,7 @@ from tautolog.cli.errors import Usage
 from tautolog.cli.interrupts import sigterm_as_ctrl_c
 from tautolog.cli.remote import cluster_options
 from tautolog.client.cluster import Cluster
-from tautolog.client.dead_letter import DeadLetterRecord
+from tautolog.client.dead_letter import UNKNOWN, DeadLetterRecord
 from tautolog.client.errors import Failed
 from tautolog.client.letters.marking import marker, why_not_discarded
 from tautolog.client.letters.sending_back import Choice, Sent, Verdict, rounds, send_back
@@ -162,6 +162,7 @@ def redrive(
     The source topic comes from a header, which anyone who can write to TOPIC could forge. A dead letter is therefore sent only if TOPIC
     is named SOURCE.dead, if the cluster confirms the source, or with --allow-topic.
     """
+    has_named_states = bool(selected.states)
     _choose_states(selected, "redrive", everything=everything)
     report = _Report(as_json=as_json, dry_run=dry_run, choice=superseded)
     letters = selected.read(cluster, topic)
@@ -180,7 +181,10 @@ def redrive(
             printing.line(f"redrove {printing.count(number, 'message')} to {name}")
     if not report.letters:
         _say_none(selected, topic, err=as_json or dry_run)
-    if failures := sent.failures + report.failures(topic):
+    failures = sent.failures + report.failures(topic)
+    if (unknown := selected.passed_over[UNKNOWN]) and not has_named_states:
+        failures.append(f"{printing.count(unknown, 'letter')} of {topic} may still be open")
+    if failures:
         raise Failed("; ".join(failures))
 
 
