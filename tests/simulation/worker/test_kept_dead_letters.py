@@ -67,7 +67,7 @@ async def letters_of(world, values, guarantee, limit=LIMIT, **kafka):
     return [None if "tautolog.omitted" in dict(letter.headers) else letter.value for letter in letters]
 
 
-@pytest.mark.quick("at-least-once", "transactional")
+@pytest.mark.quick
 @guarantees
 @calm
 async def test_letter_that_is_too_large_is_compressed(world, monkeypatch, guarantee):

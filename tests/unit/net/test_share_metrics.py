@@ -12,20 +12,21 @@ from tautolog.net.monitor import metrics
 
 def test_each_turn_of_the_loop_asks_for_few_lags_and_a_silent_group_hides_no_others(monkeypatch):
     monkeypatch.setattr(metrics, "LEADERS_S", 0.05)
-    topic_id = bytes(16)
     sizes = {"silent": 1, "wide": 200} | {f"group-{number}": 2 for number in range(200)}
     broker = Mock()
-    broker.image.by_id = {topic_id: SimpleNamespace(name="jobs")}
+    topic_ids = {size: bytes([size]) * 16 for size in sizes.values()}
+    broker.image.by_id = {topic_ids[size]: SimpleNamespace(name="jobs", partitions=range(size)) for size in topic_ids}
     broker.groups.groups = {name: ShareGroup(name) for name in sizes}
     for name, group in broker.groups.groups.items():
-        group.partitions = SimpleNamespace(initialized=[(topic_id, index) for index in range(sizes[name])])
+        size = sizes[name]
+        group.partitions = SimpleNamespace(initialized=[(topic_ids[size], index) for index in range(size)])
     asked = Counter()
     turn = 0
 
     def describe(group_id, partitions, then):
         asked[turn] += len(partitions)
         if group_id != "silent":
-            then(dict.fromkeys(partitions, Start(lag=7)))
+            then(dict.fromkeys(partitions, Start(offset=0, lag=7)))
 
     async def scrape():
         nonlocal turn
