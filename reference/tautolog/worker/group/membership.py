@@ -193,7 +193,8 @@ class Membership:
             self._leaving.begin()
             try:
                 await self._intake.stop()
-                await self._work.finish()
+                # In Python 3.11.2, which Debian 12 has, each timeout in a cancelled task raises `CancelledError`.
+                await asyncio.create_task(self._work.finish())
             finally:
                 self._work.stop()
                 self._observer.reporter.close()
