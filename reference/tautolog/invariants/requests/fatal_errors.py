@@ -10,6 +10,7 @@ late copy of a request. A reason is an event of the run, never a state that pass
 * Another member has come with the same instance id.
 * A group has expired, or has changed its type.
 * An unclean election has lost records of the partition or of the coordinator.
+* Faults have set the leader's clock so far back that a batch's timestamp is too far ahead of it.
 
 Other checks say whether these events were right. The workload keeps its topics and its permissions, so it has no other reasons.
 """
@@ -200,10 +201,16 @@ class FatalErrors(Rule):
                 if not error:
                     numbers.confirmed_below = max(numbers.confirmed_below, batch.base_sequence + batch.record_count)
                 elif is_fatal(heard.request.key, heard.request.version, error) and not (
-                    self._may_be_refused(batch, error, numbers) or self._has_lost_records(name)
+                    self._may_be_refused(batch, error, numbers)
+                    or self._has_lost_records(name)
+                    or (error == ErrorCode.INVALID_TIMESTAMP and self._is_ahead_of(heard.node_id, batch))
                 ):
                     who = f"producer {batch.producer_id} with epoch {batch.producer_epoch}"
                     _fail(heard, error, f"{who} has sent sequence number {batch.base_sequence} to {name}-{part.index}")
+
+    def _is_ahead_of(self, node_id: int, batch: Batch) -> bool:
+        broker = self.observer.nodes[node_id].broker
+        return batch.max_timestamp - broker.now.wall_ms > broker.config.get_int("log.message.timestamp.after.max.ms")
 
     def _may_be_refused(self, batch: Batch, error: int, numbers: _Numbers) -> bool:
         if error in _OF_A_GAP and numbers.may_not_fit(batch.base_sequence, self.observer.latest_wall_ms):
