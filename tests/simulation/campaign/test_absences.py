@@ -36,11 +36,16 @@ def run(seed):
 
 @pytest.mark.parametrize("first", seeds(1, 5))
 def test_seeds_find_a_follower_that_keeps_its_start_after_an_unclean_election(monkeypatch, first):
-    with monkeypatch.context() as patch:
-        patch.setattr(fetcher, "starts_in_remote", lambda _: True)  # such a log never lowers its start
-        failed = next(result for result in map(run, range(first, first + 50)) if result.outcome)
-    assert "nobody has deleted the batch" in failed.verdict.reason
-    assert not run(failed.seed).outcome
+    """In some seeds, the model of replication notices the bug before the check of the log's start does."""
+    for seed in range(first, first + 50):
+        with monkeypatch.context() as patch:
+            patch.setattr(fetcher, "starts_in_remote", lambda _: True)  # such a log never lowers its start
+            result = run(seed)
+        if result.outcome:
+            assert not run(seed).outcome
+            if "nobody has deleted the batch" in result.verdict.reason:
+                return
+    pytest.fail("no seed shows the missing batch")
 
 
 UNDONE = "deletion below 2 was acknowledged, but the new leader starts at 0"
