@@ -74,7 +74,8 @@ def test_discarded_letter_that_outlives_its_mark_is_not_open_again(world):
     bury(run, "3 apples")
     time.sleep(10)
     assert run.values("orders.dead.state") == []
-    assert "left out 1 letter" in run.ok("dead-letters", "redrive", "orders.dead", "--all")
+    code, output = run("dead-letters", "redrive", "orders.dead", "--all")
+    assert (code, "left out 1 letter" in output) == (1, True)
     assert (run.values("orders"), states(run)) == (["3 apples"], ["unknown", "redriven"])
 
 
