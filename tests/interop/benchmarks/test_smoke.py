@@ -18,7 +18,7 @@ TABLES = {  # the arguments, and the number of lines
     "benchmarks": ("--seconds 0.02 --alone --only single delay consume-1kb tls queues-read three-1mb", 6),
     "benchmarks.by_hand": ("--scale 0.002 --only route-small inbox-plain-large inbox-batches-small", 6),
     "benchmarks.checkers": ("--scale 0.002 --only cas-worst queue log-memory log-file kafka-memory edn", 6),
-    "benchmarks.commands": (f"--environment {sys.prefix} --sizes 40", 10),
+    "benchmarks.commands": (f"--environment {sys.prefix} --sizes 40", 12),
     "benchmarks.delay": ("--seconds 0.01 --longest 0.1 --only transactional", 1),
     "benchmarks.metrics": ("--starts 1 --only small pipelined", 2),
     "benchmarks.sending": ("--messages 200 --only loop-0 worker-20 faststream-20", 3),
