@@ -59,6 +59,7 @@ PUBLIC = {
     "aiokafka.errors": None,
     "aiokafka.helpers": None,
     "aiokafka.partitioner": {"DefaultPartitioner"},  # the default of the producer's argument `partitioner`
+    "aiokafka.producer.message_accumulator": {"BatchBuilder"},  # under "Other references" in its manual
     "aiokafka.structs": None,
 }
 """The documented modules, with their public names if `__all__` does not say them."""

@@ -17,7 +17,7 @@ from tautolog.client.admin.placement import Move
 from tautolog.client.cluster import Cluster
 from tautolog.client.link import CHANGE_MS, Link, connect
 from tautolog.client.outcomes import of_partitions
-from tautolog.client.reading import partitions
+from tautolog.client.reading import fetching, partitions
 
 SETTINGS = {
     "broker.heartbeat.interval.ms": 300,
@@ -117,7 +117,9 @@ def test_transaction_whose_marker_was_given_up(operator, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     operator.follow("records-set-aside")
     assert list((tmp_path / "DIRECTORY").iterdir())
-    assert operator.run("consume orders --isolation read_committed") == ""
+    with monkeypatch.context() as patch:
+        patch.setattr(fetching, "TRANSACTION_SECONDS", 1.0)
+        assert "an open transaction hides orders:0 from offset 0 on" in operator.run("consume orders", 1)
     wait_for(lambda: operator.problems().keys() <= {"hanging-transaction"})
     operator.run("cluster health", 1)
     operator.follow("hanging-transaction")

@@ -83,7 +83,9 @@ NAMES = {
     # A producer hides that it has repeated a request: tests/simulation/worker/test_late_requests.py
     # A producer gets renewed credentials: tests/interop/net/security/test_renewed_workers.py
     # The members of a group agree through their assignors: tests/interop/worker/test_transactional_worker.py
+    # One batch has a codec of its own: tests/simulation/worker/test_kept_dead_letters.py
     "aiokafka": {
+        "aiokafka.producer.message_accumulator:BatchBuilder": ["batch_size,\n        compression_type,\n        *,"],
         "aiokafka.producer.producer:AIOKafkaProducer": ["self.client ="],
         "aiokafka.producer.sender": ["self._sender.client.send(node_id, req", "self._client.send(node_id, request"],
         "aiokafka.client:AIOKafkaClient": [

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Mapping
 from typing import Any
 
@@ -22,7 +23,7 @@ class CompressingProducer(Producer):
     def __init__(self, bootstrap: str, settings: Mapping[str, Any], codec: Codec) -> None:
         own = {"compression_type": codec.name, "max_batch_size": 1, "max_request_size": MAX_REQUEST_BYTES}
         super().__init__(bootstrap, {**settings, **own})
-        self._limit = RequestLimit(1, self._loop.time)
+        self._limit = RequestLimit(1, asyncio.get_running_loop().time)
 
     def _settle(self, queue: PartitionQueue, code: int, base_offset: int, asked_at: float) -> bool:
         if code not in REFUSES_COMPRESSION:
