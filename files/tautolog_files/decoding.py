@@ -1,6 +1,7 @@
 """Turns the bytes of a file or a pipe into pieces of UTF-8. The content decides how, never the name.
 
-`unpacking.py` unpacks, and `webencodings` follows the BOM. This module adds the limits, and errors that name their cause.
+`unpacking.py` unpacks, and `webencodings` follows the BOM. This module adds the limits, and errors that name their
+cause.
 """
 
 from __future__ import annotations
@@ -80,7 +81,7 @@ class _Nameless(io.RawIOBase):
 
 
 def _unpack(file: IO[bytes], name: str, limit: int | None) -> Iterator[bytes]:
-    from tautolog_files.unpacking import unpacked  # noqa: PLC0415  # it loads all codecs, and most commands read no file
+    from tautolog_files.unpacking import unpacked  # noqa: PLC0415  # it loads all codecs, which takes time
 
     packed = _Nameless(file)
     stream = io.BufferedReader(packed, _PIECE)

@@ -85,7 +85,7 @@ class _WaitingInput(io.RawIOBase):
 
 
 class _WaitingOutput(io.BufferedWriter):
-    """Waits above the buffer. Below it, Ctrl-C could hide a write from the buffer, which would repeat it at the exit."""
+    """Waits above the buffer. Below it, Ctrl-C could hide a write, and the buffer would repeat it at exit."""
 
     def __init__(self, descriptor: int, name: str, *, is_buffered: bool) -> None:
         file = io.FileIO(descriptor, "w", closefd=False)

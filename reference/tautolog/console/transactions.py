@@ -20,7 +20,7 @@ NO_COORDINATOR: Final = "no coordinator lists it: it is hanging, or the console 
 
 
 def blocking(cluster: Cluster, asked: Row) -> Row:
-    """A row for each transaction and each partition of the `topics` in which it is open. `why` explains a missing `id`."""
+    """A row for each open transaction in each partition of the `topics`. `why` explains a missing `id`."""
     names = asked.get("topics")
     if not isinstance(names, list):
         raise InvalidInput("topics must be a list of names")

@@ -37,5 +37,6 @@ def problems(clock: Clock, config: BrokerConfig) -> Iterator[OwnProblem]:
             "date-unconfirmed",
             f"keeps expired {', '.join(kept)}, because its date has skipped {days} days that no other node confirms",
             # It names no date, because an operator would paste a wrong one, too.
-            "if its clock is wrong, correct it; otherwise run with today's date: tautolog cluster confirm-date YYYY-MM-DD",
+            "if its clock is wrong, correct it; otherwise run with today's date: "
+            "tautolog cluster confirm-date YYYY-MM-DD",
         )

@@ -20,9 +20,9 @@ from tautolog.client.link import CHANGE_MS, connect
 def confirm_date(today: datetime, *, cluster: Cluster, as_json: bool) -> None:
     """Confirm today's date after a long downtime.
 
-    A broker cannot tell a long downtime from a clock that is wrong. So if its date jumps by over three days and no other
-    node confirms that, those days do not count in the age of records, offsets and ids. After this command they do, and
-    the brokers delete what has expired. The command fails if the cluster has another date.
+    A broker cannot tell a long downtime from a clock that is wrong. So if its date jumps by over three days and no
+    other node confirms that, those days do not count in the age of records, offsets and ids. After this command they
+    do, and the brokers delete what has expired. The command fails if the cluster has another date.
     """
     with connect(cluster, CHANGE_MS) as link:
         dates.confirm(link, today.date())

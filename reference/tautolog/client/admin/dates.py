@@ -17,7 +17,7 @@ _ZONES_HOURS: Final = (-12, 0, 14)
 
 
 def confirm(link: Link, today: date) -> None:
-    """Raises `Failed` if the cluster has another date. Neither this machine's clock nor an old script can confirm one."""
+    """Raises `Failed` if the cluster has another date, so neither an old script nor the local clock confirms one."""
     wall_ms = quorum.controller_time_ms(link)
     if today not in {_date_of(wall_ms + hours * _HOUR_MS) for hours in _ZONES_HOURS}:
         raise Failed(

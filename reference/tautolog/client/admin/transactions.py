@@ -155,7 +155,8 @@ def abort_hanging(link: Link, topic: str, partition: int, offset: int) -> OpenIn
         raise Failed(
             f"partition {place} does not exist on {link.cluster}, or this user is not authorized to describe it"
         )
-    found = next((one for one in open_in(link, {(topic, partition): leader}) if one.offset == offset), None)
+    candidates = open_in(link, {(topic, partition): leader})
+    found = next((transaction for transaction in candidates if transaction.offset == offset), None)
     if found is None:
         raise Failed(
             f"no open transaction begins at offset {offset} of {place}; see tautolog transaction list --hanging"
@@ -186,8 +187,9 @@ def _unknown(link: Link, found: Sequence[OpenInPartition]) -> list[OpenInPartiti
     unknown = [one for one in found if (one.producer_id, one.topic, one.partition) not in known]
     leaders = partitions.leaders(link.metadata(sorted({one.topic for one in unknown})))
     wanted = {(one.topic, one.partition) for one in unknown}
-    still = {one[:4] for one in open_in(link, {at: leader for at, leader in leaders.items() if at in wanted})}
-    return [one for one in unknown if one[:4] in still]
+    wanted_leaders = {place: leader for place, leader in leaders.items() if place in wanted}
+    still_open = {transaction[:4] for transaction in open_in(link, wanted_leaders)}
+    return [transaction for transaction in unknown if transaction[:4] in still_open]
 
 
 def open_in(link: Link, leaders: dict[TopicPartition, int]) -> list[OpenInPartition]:

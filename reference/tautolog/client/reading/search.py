@@ -65,9 +65,9 @@ class Query(NamedTuple):
     value if that is None. It must be a dead letter whose reason contains `reason`. `has_state` gets the partition and the
     record of a dead letter, and must accept them.
 
-    With `after`, each partition begins at its offset there, unless the topic no longer has the id `topic_id`. A partition
-    that `after` lacks is new, so it begins at its start. One that is `unseen` has not responded so far, and begins at its
-    end, because its records may be old.
+    With `after`, each partition begins at its offset there, unless the topic no longer has the id `topic_id`. A
+    partition that `after` lacks is new, so it begins at its start. One that is `unseen` has not responded so far, and
+    begins at its end, because its records may be old.
     """
 
     topic: str
@@ -146,9 +146,9 @@ class _Scan:
 class Search:
     """The search for one page. Raises `Failed` if the topic cannot be read.
 
-    With a `decoder`, a query also matches the JSON of a key or a value. `ends` has the end offset of each partition that answered.
-    `after` is that of the query, or empty if the topic was created again. `unseen` has the partitions whose end the query
-    still does not know, and `jumps` says which partitions do not continue at `after`.
+    With a `decoder`, a query also matches the JSON of a key or a value. `ends` has the end offset of each partition
+    that answered. `after` is that of the query, or empty if the topic was created again. `unseen` has the partitions
+    whose end the query still does not know, and `jumps` says which partitions do not continue at `after`.
     """
 
     def __init__(self, link: Link, query: Query, decoder: Decoder | None = None) -> None:

@@ -4,9 +4,10 @@ The answer has all configs of Kafka 4.4, with their source. The values of passwo
 have an effect. A request that names `allow.everyone.if.no.acl.found` gets its value, which Kafka hides. The rates of replication
 throttles, `remote.storage.url` and the configs `auto.replica.rebalance.*` are listed only while they are set.
 `min.insync.replicas.auto` is listed only while it is true. A topic then shows the highest `min.insync.replicas` of
-its partitions, and a broker that of a new topic. Of these configs, a request gets those of Tautolog whenever it names them.
-A request that names `tautolog.problems` gets the problems of the broker, as JSON. One that names only `tautolog.remote.bytes` gets the
-remote sizes of the tiered partitions, and one that names only `tautolog.release` the number of the broker's release.
+its partitions, and a broker that of a new topic. Of these configs, a request gets those of Tautolog whenever it names
+them. A request that names `tautolog.problems` gets the problems of the broker, as JSON. One that names only
+`tautolog.remote.bytes` gets the remote sizes of the tiered partitions, and one that names only `tautolog.release` the
+number of the broker's release.
 """
 
 from __future__ import annotations

@@ -14,8 +14,8 @@ learn the reason, but the audit log has it. After SaslHandshake version 0, the m
 A refused token first gets the error challenge of RFC 7628. A request that waits for records or for a group ends with its login.
 
 The listener's next sweep closes the connections of a deleted user, also if a new user has got its name meanwhile. So it
-does after `user add --disconnect`. Otherwise a connection ends an hour after a sweep has first seen that its password is no
-longer the present one, unless it logs in again. That needs no record, because no connection outlives its broker.
+does after `user add --disconnect`. Otherwise a connection ends an hour after a sweep has first seen that its password
+is no longer the present one, unless it logs in again. That needs no record, because no connection outlives its broker.
 """
 
 from __future__ import annotations

@@ -120,7 +120,7 @@ class Security:
                     self.say("warning", f"the last user is deleted, so the listener {name} accepts anonymous clients")
 
     def revocation(self, user: str, since: int) -> str | None:
-        """Return why the login of a stored user must end now. It began when `revocation_count` had the value `since`."""
+        """Return why the login of a stored user must end now. `since` is the `revocation_count` at its start."""
         if user not in self.users() or self._last_deletions.get(user, 0) > since:
             return DELETED
         if self._last_disconnects.get(user, 0) > since:

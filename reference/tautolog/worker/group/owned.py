@@ -14,10 +14,11 @@ takes no commit of a partition that has moved, but the store takes its finished 
 A worker whose session expires has no rebalance. So while a handler runs for more than a second or two, it asks its coordinator each
 second, and takes the handover leases if it gets no answer.
 
-The handlers of a partition that is being closed are cancelled after `stop_seconds`, except plain ones: a thread would run on anyway,
-so its result counts. Autoscaling moves partitions and removes workers when nobody has asked for it, so it must end no job. There, a
-handler gets the time after which it would count as hanging. Some limit is needed, because the next owner waits. No limit
-applies while the store refuses the progress of effects that it has executed (`Store.owed_saves`).
+The handlers of a partition that is being closed are cancelled after `stop_seconds`, except plain ones: a thread would
+run on anyway, so its result counts. Autoscaling moves partitions and removes workers when nobody has asked for it, so
+it must end no job. There, a handler gets the time after which it would count as hanging. Some limit is needed, because
+the next owner waits. No limit applies while the store refuses the progress of effects that it has executed
+(`Store.owed_saves`).
 
 All this needs members that see the handover leases (`handovers.py`). With others, a worker closes all partitions before a rebalance.
 """

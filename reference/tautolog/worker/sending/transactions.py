@@ -256,7 +256,8 @@ class Transactions:
         """End the work on a partition whose transaction has failed. `outcomes` belong to the first records."""
         # A denied or refused record also makes others fail, with errors that name no cause.
         sent = [record for _, record in records]
-        causes = [one for one in (error, *outcomes) if one and (isinstance(one, DENIED) or _may_be_refusal(one, sent))]
+        failures = filter(None, (error, *outcomes))
+        causes = [failure for failure in failures if isinstance(failure, DENIED) or _may_be_refusal(failure, sent)]
         cause = next((one for one in causes if isinstance(one, DENIED)), causes[0] if causes else error)
         disconnected = [
             record.size + RECORD_BYTES

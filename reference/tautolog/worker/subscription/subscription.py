@@ -43,8 +43,9 @@ class Subscription:
     `is_async` is True if the handler is an async function. A plain function runs in a thread, so that it may block.
     `outer` and `inner` are the steps around each attempt, which `running/chain.py` adds, like the `breaker` for
     `wait_on`. It also adds `concurrency_limit` and `rate_limit`, which have the state of one run. `local_types` is for
-    `decoders/hints.py`. `has_due_topic` is set when the worker starts. It can outlast `delayed=True` (`delay/delays.py`).
-    `targets` are the topics of its routes, which the worker creates. `schedule` is set by `Worker.every`.
+    `decoders/hints.py`. `has_due_topic` is set when the worker starts. It can outlast `delayed=True`
+    (`delay/delays.py`). `targets` are the topics of its routes, which the worker creates. `schedule` is set by
+    `Worker.every`.
     """
 
     topic: str

@@ -221,7 +221,7 @@ class Supervisor:
                     self._announce(json.loads(line))
 
     async def _end(self, process: Process, writer: asyncio.StreamWriter, slot: Slot) -> None:
-        """Stop the worker cleanly when `leave` is set. Kill it if it takes too long, unless it waits for an owed save."""
+        """Stop the worker cleanly when `leave` is set. Kill it if it takes too long, unless it owes a save."""
         await slot.leave.wait()
         if not self._stopping.is_set():
             writer.write(RETIRE)

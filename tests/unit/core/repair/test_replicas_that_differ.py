@@ -45,7 +45,7 @@ class Histories(ModelledCluster):
         return super().kinds(node_id) - {"removals-paused"}  # as after each recovery
 
     def write_all(self, *batches):
-        """Each text is a batch with a record `key=value` or a tombstone `key=` for each word. Equal texts give equal bytes."""
+        """Each text is a batch of records `key=value` and tombstones `key=`. Equal texts give equal bytes."""
         for words in batches:
             pairs = [
                 (key.encode(), value.encode() or None) for key, value in (word.split("=") for word in words.split())

@@ -61,7 +61,8 @@ _UNREADABLE: Final = SHIPPED.slice_cost
 class Cleaner:
     """One pass over the `chosen` segments, which are the first ones of the log.
 
-    Tombstones and markers stay if they are at or above `purge_to`, or if their delete horizon has not passed by `expiry`.
+    Tombstones and markers stay if they are at or above `purge_to`, or if their delete horizon has not passed by
+    `expiry`.
     """
 
     def __init__(

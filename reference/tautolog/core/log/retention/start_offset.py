@@ -85,8 +85,8 @@ class Retention:
     ) -> Steps[int]:
         """Do the periodic work: expire idle producers, free unused indexes, and delete expired segments. Return the number of these.
 
-        Records at or above the high watermark or `below` stay. Ages are measured by `expiry`, by default now. Without `by_time`,
-        only `retention.bytes` applies.
+        Records at or above the high watermark or `below` stay. Ages are measured by `expiry`, by default now. Without
+        `by_time`, only `retention.bytes` applies.
         """
         local = self._local
         expiry = expiry or Expiry(now.wall_ms)
