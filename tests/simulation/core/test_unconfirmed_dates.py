@@ -8,6 +8,7 @@ from tautolog.core.configs.definitions import Resource
 from tautolog.core.controller.recovery import ClusterRecovery
 from tautolog.core.quorum import notes
 from tautolog.core.runtime.clock import CONFIRMED
+from tautolog.core.runtime.node import METADATA_FOLDER
 from tautolog.core.runtime.runtime import Runtime
 from tautolog.sim.clients.transactions import TransactionalProducer
 from tautolog.sim.object_store import URL
@@ -216,7 +217,8 @@ def test_compaction_keeps_a_tombstone(config):
         assert not has_tombstone()
 
 
-def test_recovery_with_a_wrong_date_does_not_hide_the_jump_from_a_node_without_a_note():
+@pytest.mark.parametrize("is_damaged", [False, True])
+def test_recovery_with_a_wrong_date_does_not_hide_the_jump_from_a_node_without_a_note(is_damaged):
     """A backup has no note if it is from an old release, or from the first minutes of a cluster."""
     with Lab(1, SETTINGS) as lab:
         lab.write(5)
@@ -224,6 +226,12 @@ def test_recovery_with_a_wrong_date_does_not_hide_the_jump_from_a_node_without_a
         broker.stop()
         assert lab.until(lambda: not broker.is_alive)
         assert not files(broker, f"*{last_time.FILE}")
+        if is_damaged:  # in the first batch, so that a start can use none
+            (path,) = files(broker, f"{METADATA_FOLDER}/*.log")
+            data = bytearray(broker.disk.read(path, 0, broker.disk.size(path)))
+            data[70] ^= 1
+            broker.disk.replace(path, bytes(data))
+            broker.disk.sync_all()
         broker.machine.clock.step(YEAR_MS)
         runtime = Runtime(broker.disk, lab.world.choices.stream("recovery"))
         runtime.now = broker.machine.clock.instant(lab.world.now_ns)

@@ -84,6 +84,9 @@ class ClusterRecovery:
         log, found = self._open(kept_data=kept_data)
         self._losses = log.losses
         self._last_written_ms = log.opened_timestamp_ms
+        if found is not None and found.batches:
+            last_batch, _ = found.batches[-1]
+            self._last_written_ms = last_batch.max_timestamp
         self.damaged_from = None if found is None else found.first_missing
         """The offset at which the metadata of this node has a loss."""
         self.position = log.position if found is None else found.end
