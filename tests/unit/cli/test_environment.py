@@ -251,6 +251,13 @@ def test_variable_for_retention_or_cleanup_is_never_dropped(variables, message):
         read(**variables)
 
 
+def test_retention_in_the_java_options_is_not_dropped_beside_a_jaas_file(tmp_path):
+    (tmp_path / "jaas.conf").write_text(JAAS, "utf-8")
+    options = f"-Djava.security.auth.login.config={tmp_path}/jaas.conf -Dlog.retention.hours=-1"
+    with pytest.raises(InvalidInput, match="meant to keep: the other options in KAFKA_OPTS;"):
+        read(KAFKA_OPTS=options, KAFKA_LISTENERS="SASL_PLAINTEXT://:1")
+
+
 def test_variables_of_kubernetes_and_of_other_programs_are_only_named():
     names = "CONTROLLER_SERVICE_HOST", "TLS_PORT", "CONTROLLER_PORT_9093_TCP_ADDR", "ZOOKEEPER_PASSWORD", "JMX_SSL"
     names += "PORT", "CLEANUP_PORT", "RETENTION_SERVICE_HOST", "CONFLUENT_MONITORING_TOPIC_RETENTION_MS", "SEGMENT_MS"
@@ -395,6 +402,8 @@ def test_typed_list_with_a_surprising_result_is_reported(text, said):
         ("a,compact", "write a:compact"),
         ("a:1:1:compact,b,a:1:1", "a is given twice, and a:1:1 would drop its cleanup.policy"),
         ("a:retention.ms=-1,a:3:compact", "would drop its retention.ms"),
+        ("a:1:1:compact,a:1:1:delete", "would drop its cleanup.policy=compact"),
+        ("a:retention.ms=-1,a:retention.ms=1000", "would drop its retention.ms=-1"),
     ],
 )
 def test_typed_list_that_would_drop_a_retention_or_a_policy_is_refused(text, said):

@@ -44,6 +44,7 @@ _VOLUMES: Final = (
 )
 """Where compose files mount the data of Bitnami's, wurstmeister's and Apache Kafka's images."""
 _HOST, _PORT = "KAFKA_ADVERTISED_HOST_NAME", "KAFKA_ADVERTISED_PORT"
+_OTHER_OPTIONS: Final = "the other options in KAFKA_OPTS"
 _OF_SERVE: Final = frozenset(
     {"cluster.id", "fsync", "fsync.interval.ms", "metrics", "log.format", "audit.log", "slow.request.ms"}
 )
@@ -113,7 +114,8 @@ def read_environment(variables: Mapping[str, str], config: Path | None, warn: Ca
         settings |= logins
         unused.remove("KAFKA_OPTS")
         if len(variables["KAFKA_OPTS"].split()) > 1:
-            unused.append("the other options in KAFKA_OPTS")
+            unused.append(_OTHER_OPTIONS)
+            variables = {**variables, _OTHER_OPTIONS: variables["KAFKA_OPTS"]}
     if needed := [variable for variable in unused if _must_be_followed(variable, variables.get(variable, ""))]:
         raise InvalidInput(
             "Tautolog cannot apply these variables, which affect authentication, authorization or cluster membership: "

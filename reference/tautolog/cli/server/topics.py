@@ -93,7 +93,9 @@ def read_variable(texts: Sequence[str]) -> tuple[CreatableTopic, ...]:
                 "for a topic named compact, write compact:PARTITIONS"
             )
         topic = _topic(text)
-        configs = {config.name for config in topic.configs if definitions.decides_removals(config.name)}
+        configs = {
+            f"{config.name}={config.value}" for config in topic.configs if definitions.decides_removals(config.name)
+        }
         if dropped := earlier.get(topic.name, set()) - configs:
             raise Usage(
                 f"{VARIABLE}: the topic {topic.name} is given twice, and {text} would drop its {min(dropped)}; "
