@@ -1,10 +1,15 @@
 """A simulated client that follows the protocol and gets a fatal error without a reason fails the run."""
 
+from pathlib import Path
+
 import pytest
 from benchmarks.bugs.runs import prepare
 from benchmarks.bugs.sets import Runs
 
 from support.bugs import each_bug, find
+from tautolog.campaign.plans import run_plan
+from tautolog.campaign.workload import Workload
+from tautolog.core.partition.produce import validation
 from tautolog.invariants import loading, steps
 from tautolog.invariants.coordinators.fences import ProducerFences
 from tautolog.invariants.requests import fatal_errors
@@ -12,6 +17,7 @@ from tautolog.invariants.requests.client_errors import is_fatal
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages import api_keys
 from tautolog.sim.guarantees import Guarantee
+from tautolog.sim.plan import read as read_plan
 from tautolog_checkers import Outcome
 from tautolog_checkers.guarantees import broken_guarantee
 
@@ -40,6 +46,25 @@ def test_producer_that_was_replaced_or_too_slow_may_get_a_fatal_error(monkeypatc
         if seen:
             return
     pytest.fail("no producer was fenced")
+
+
+@pytest.mark.slow
+def test_late_clock_is_no_reason_to_refuse_a_timestamp_that_the_topic_allows(monkeypatch):
+    topics = Workload.topics
+
+    def without_limit(workload):
+        limit = {"message.timestamp.after.max.ms": str(2**63 - 1)}
+        return {name: (partitions, configs | limit) for name, (partitions, configs) in topics(workload).items()}
+
+    def with_default_limit(batch, _config, now_ms, **_):
+        is_ahead = batch.max_timestamp > now_ms + 3_600_000
+        return (lambda *_: (validation._WRONG_TIMESTAMPS, None),) if is_ahead else ()
+
+    plan = read_plan(Path(__file__).with_name("false_alarms") / "clock-is-set-back-by-over-an-hour.json")
+    monkeypatch.setattr(Workload, "topics", without_limit)
+    assert run_plan(plan).outcome is Outcome.HOLDS
+    monkeypatch.setattr(validation, "_record_rules", with_default_limit)
+    assert "INVALID_TIMESTAMP without a reason" in run_plan(plan).verdict.reason
 
 
 @pytest.mark.parametrize(

@@ -203,14 +203,17 @@ class FatalErrors(Rule):
                 elif is_fatal(heard.request.key, heard.request.version, error) and not (
                     self._may_be_refused(batch, error, numbers)
                     or self._has_lost_records(name)
-                    or (error == ErrorCode.INVALID_TIMESTAMP and self._is_ahead_of(heard.node_id, batch))
+                    or (error == ErrorCode.INVALID_TIMESTAMP and self._is_ahead_of(heard.node_id, name, batch))
                 ):
                     who = f"producer {batch.producer_id} with epoch {batch.producer_epoch}"
                     _fail(heard, error, f"{who} has sent sequence number {batch.base_sequence} to {name}-{part.index}")
 
-    def _is_ahead_of(self, node_id: int, batch: Batch) -> bool:
+    def _is_ahead_of(self, node_id: int, name: str, batch: Batch) -> bool:
         broker = self.observer.nodes[node_id].broker
-        return batch.max_timestamp - broker.now.wall_ms > broker.config.get_int("log.message.timestamp.after.max.ms")
+        limit_ms = broker.config.get_int("log.message.timestamp.after.max.ms")
+        if (topic := broker.image.topics.get(name)) is not None:
+            limit_ms = int(topic.configs.get("message.timestamp.after.max.ms", limit_ms))
+        return batch.max_timestamp - broker.now.wall_ms > limit_ms
 
     def _may_be_refused(self, batch: Batch, error: int, numbers: _Numbers) -> bool:
         if error in _OF_A_GAP and numbers.may_not_fit(batch.base_sequence, self.observer.latest_wall_ms):
