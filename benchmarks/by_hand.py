@@ -197,7 +197,8 @@ def relay(load: Load) -> Speed:
         waits = partial(connection.execute, "SELECT FROM tautolog_outbox WHERE grp = %s AND topic = %s AND place = %s")
         watch.count(0)
         running = asyncio.create_task(worker.run(lambda _: None))
-        while waits([load.group, TARGET, last]).rowcount and not running.done():  # noqa: ASYNC110  # the worker deletes it
+        row = [load.group, TARGET, last]
+        while waits(row).rowcount and not running.done():  # noqa: ASYNC110  # the worker deletes it
             await asyncio.sleep(0.02)
         speed = watch.speed()
         worker.stop()
@@ -351,7 +352,7 @@ def rows() -> list[Row]:
 def main() -> None:
     parser = CommandLine("benchmarks.by_hand", __doc__)
     parser.add_argument("--scale", type=positive(float), default=1.0, help="times the number of messages (1)")
-    parser.add_argument("--profile", action="store_true", help="show where the time goes, once for each")
+    parser.add_profile()
     options = parser.parse_args()
     chosen = parser.choose(rows(), options.only)
     with scratch() as folder, ExitStack() as stack:

@@ -89,7 +89,7 @@ def main() -> None:
     parser = CommandLine("benchmarks.delay", __doc__, rounds=1, seconds=20.0)
     parser.add_argument("--rate", type=positive(int), default=5000, help="messages a second (5000)")
     parser.add_argument("--longest", type=positive(float), default=10.0, help="the longest delay in seconds (10)")
-    parser.add_argument("--profile", action="store_true", help="show where the time goes, once for each")
+    parser.add_profile()
     options = parser.parse_args()
     rows = [Row({name: title}, partial(run, guarantee, batch)) for name, (title, guarantee, batch) in LOADS.items()]
     chosen = parser.choose(rows, options.only)

@@ -57,6 +57,10 @@ class CommandLine(argparse.ArgumentParser):
             self.add_argument("--seconds", type=positive(float), default=seconds, help="of one load (%(default)s)")
         self.add_argument("--json", type=Path, metavar="FILE", help="write the figure of every round")
 
+    def add_profile(self) -> None:
+        """Add `--profile`, for a benchmark that calls `profile`."""
+        self.add_argument("--profile", action="store_true", help="show where the time goes, once for each")
+
     def choose(self, rows: Sequence[Row], only: Sequence[str]) -> list[Row]:
         """Return the rows that `--only` names, by default all."""
         wanted = []

@@ -149,7 +149,7 @@ def start_broker(servers: ExitStack, folder: Path, write_ms: int, messages: int)
 def main() -> None:
     parser = CommandLine("benchmarks.sending", __doc__)
     parser.add_argument("--messages", type=positive(int), default=50_000, help="of each load (%(default)s)")
-    parser.add_argument("--profile", action="store_true", help="show where the time goes, once for each")
+    parser.add_profile()
     options = parser.parse_args()
     chosen = parser.choose(rows(), options.only)
     with scratch() as folder, ExitStack() as servers:

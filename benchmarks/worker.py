@@ -447,7 +447,7 @@ def main() -> None:
     parser = CommandLine("benchmarks.worker", __doc__)
     parser.add_argument("--messages", type=positive(int), default=300_000, help="of each load (300000)")
     parser.add_argument("--redis", metavar="URL", help="a Redis to compare with, such as redis://127.0.0.1:6379/9")
-    parser.add_argument("--profile", action="store_true", help="show where the time goes, once for each")
+    parser.add_profile()
     options = parser.parse_args()
     postgresql = postgresql_server.find() and postgresql_server.PostgresqlServer(fsync="on", shared_buffers="128MB")
     chosen = parser.choose(rows(options.redis, postgresql), options.only)
