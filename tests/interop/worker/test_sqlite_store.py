@@ -57,6 +57,10 @@ def take_one(connection):
     connection.execute("UPDATE stock SET amount = amount - 1")
 
 
+def single(offset):
+    return Progress({ORDERS: [range(offset, offset + 1)]})
+
+
 def known(store, run):
     return run(store.load([ORDERS]))[ORDERS].finished
 
@@ -249,7 +253,7 @@ def test_most_messages_need_no_thread_but_each_checkpoint_has_one(store, path, r
         must_sync = True  # the header of a new log
         for offset in range(messages):
             size, calls = path.stat().st_size, submit.call_count
-            async with store.transaction(Progress({ORDERS: [range(offset, offset + 1)]}), {}) as connection:
+            async with store.transaction(single(offset), {}) as connection:
                 connection.execute("INSERT INTO stock VALUES (?, zeroblob(5000))", [offset])
             has_checkpoint = path.stat().st_size > size
             assert submit.call_count - calls == (has_checkpoint or must_sync), offset
@@ -294,7 +298,7 @@ def test_event_loop_commits_nothing_to_an_attached_database(store, path, run):
 
     async def scenario():
         for offset in range(3):
-            async with store.transaction(Progress({ORDERS: [range(offset, offset + 1)]}), {}) as connection:
+            async with store.transaction(single(offset), {}) as connection:
                 if offset == 0:
                     connection.execute("ATTACH ? AS archive", [str(path.with_name("archive.db"))])
                     connection.execute("CREATE TABLE archive.sales (number)")
@@ -303,3 +307,52 @@ def test_event_loop_commits_nothing_to_an_attached_database(store, path, run):
     run(scenario())
     assert threads
     assert threading.current_thread() not in threads
+
+
+@pytest.mark.quick
+def test_usual_message_needs_seven_statements_of_the_store(store, run):
+    statements = []
+
+    async def scenario():
+        held = await store.lease([str(ORDERS)], "worker", 10)
+        for offset in range(3):
+            statements.clear()
+            async with store.transaction(single(offset), held):
+                pass
+
+    store._connection.set_trace_callback(lambda text: statements.append(text.split()[0]))
+    run(scenario())
+    assert statements == ["PRAGMA", "BEGIN", "PRAGMA", "SELECT", "SELECT", "UPDATE", "COMMIT"]
+
+
+@pytest.mark.quick
+@pytest.mark.parametrize("misuse", ["none", "pragma", "kept"])
+def test_only_saves_sync_and_checkpoint_whatever_an_earlier_handler_has_done(store, run, misuse):
+    """The store sets a pragma only if it believes that the value differs."""
+    normal, full = 1, 2
+    kept = []
+
+    def settings(connection):
+        return [connection.execute(f"PRAGMA {name}").fetchone()[0] for name in ("synchronous", "wal_autocheckpoint")]
+
+    async def scenario():
+        for offset in range(0, 6, 2):
+            async with store.transaction(single(offset), {}) as transaction:
+                if misuse == "pragma":
+                    transaction.execute("PRAGMA wal_autocheckpoint = 1")
+                elif misuse == "kept":
+                    kept.append(transaction.for_message(0))
+            async with store.transaction(single(offset + 1), {}) as transaction:
+                assert settings(transaction) == [normal, 0]
+            await store.save(Progress())
+            assert settings(store._connection) == [full, module.CHECKPOINT_PAGES]
+
+    run(scenario())
+
+
+@pytest.mark.quick
+def test_finished_message_leaves_no_row_of_its_attempts(store, run):
+    run(store.save(Progress(attempts={ORDERS: {1: 1, 2: 1}})))
+    run(sell(store, take_one, single(1)))
+    run(store.save(Progress({OTHER: [range(3, 4)]}, attempts={OTHER: {3: 1}})))
+    assert store._connection.execute("SELECT number, place FROM tautolog_attempts").fetchall() == [(0, 2)]

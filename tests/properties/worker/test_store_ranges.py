@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from itertools import pairwise
+from itertools import pairwise, product
 
 import pytest
 from hypothesis import given
@@ -37,3 +37,13 @@ def test_changes_in_place_and_in_text_equal_those_of_the_whole_list(known, more,
     assert [range(*ends) for ends in json.loads(edited_text(text, more, removed))] == without(joined, removed)
     insert(known, more)
     assert known == joined
+
+
+@pytest.mark.parametrize("separator", [",", ", "])
+def test_each_single_range_gives_the_text_of_the_union(separator):
+    """Random lists seldom take the shortcut for one range. The numbers include ones that end with another."""
+    known = [range(1), range(3, 5), range(6, 11), range(14, 15), range(21, 25)]
+    text = json.dumps([(offsets.start, offsets.stop) for offsets in known], separators=(separator, ":"))
+    for start, stop in product(range(28), repeat=2):
+        added = [range(start, stop)]
+        assert [range(*ends) for ends in json.loads(edited_text(text, added, []))] == union(known, added)

@@ -50,6 +50,8 @@ def without(ranges: Iterable[range], offsets: Iterable[int]) -> list[range]:
     [range(1, 2), range(3, 5)]
     """
     removed = sorted(offsets)
+    if not removed:
+        return list(filter(None, ranges))
     parts = []
     for whole in ranges:
         start = whole.start
@@ -87,6 +89,8 @@ def edited_text(text: str, added: Sequence[range], removed: Sequence[int]) -> st
     >>> edited_text("[[0,5],[8,9],[11,12],[20,22]]", [range(5, 8)], [20])
     '[[0,9],[11,12],[21,22]]'
     """
+    if len(added) == 1 and not removed and (extended := _extended(text, added[0])):
+        return extended
     pieces: list[tuple[int, str]] = []  # with their first offset
     neighbours = []
     position = 0
@@ -106,6 +110,19 @@ def edited_text(text: str, added: Sequence[range], removed: Sequence[int]) -> st
     changed = without(union(neighbours, added), removed)
     pieces += [(offsets.start, f"[{offsets.start},{offsets.stop}]") for offsets in changed]
     return f"[{','.join(piece for _, piece in sorted(pieces))}]"
+
+
+def _extended(text: str, offsets: range) -> str | None:
+    """The usual change of a single message: if these offsets only lengthen one range, the JSON with its new stop.
+
+    >>> _extended("[[0,5],[8,9]]", range(5, 7)), _extended("[[0,5],[8,9]]", range(5, 8))
+    ('[[0,7],[8,9]]', None)
+    """
+    before, old_stop, after = text.partition(f",{offsets.start}]")
+    following = _RANGE.search(after)
+    if not old_stop or not offsets or (following and int(following[1]) <= offsets.stop):
+        return None
+    return f"{before},{offsets.stop}]{after}"
 
 
 def _seek(text: str, stop: int, position: int) -> int:

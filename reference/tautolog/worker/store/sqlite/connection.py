@@ -54,15 +54,28 @@ class Direct:
     row_factory: Any
     defined: dict[tuple[object, ...], tuple[tuple[Any, ...], dict[str, Any]]]
     has_foreign_keys: bool
+    _pragmas: dict[str, str | int]
     _references: int
 
     def __init__(self, path: str, busy_seconds: float) -> None:
         vars(self).update(
             real=SqliteConnection(path, timeout=busy_seconds, isolation_level=None, check_same_thread=False), defined={}
         )
+        vars(self)["_pragmas"] = {}
         sqlite3.Cursor(self.real).execute(FULL_SYNC)
         self.note_foreign_keys()
         vars(self)["_references"] = sys.getrefcount(self.real)
+
+    def set_pragma(self, name: str, value: str | int) -> None:
+        """Set a pragma, unless it has this value. SQLite compiles a pragma each time that it runs."""
+        if self._pragmas.get(name) != value:
+            self._pragmas.pop(name, None)  # an error may come after the change
+            sqlite3.Cursor(self.real).execute(f"PRAGMA {name} = {value}")
+            self._pragmas[name] = value
+
+    def forget_pragmas(self) -> None:
+        """A handler may have changed a value of `set_pragma`."""
+        self._pragmas.clear()
 
     def note_foreign_keys(self) -> None:
         """Read the setting, whose default depends on the build of SQLite."""
@@ -96,10 +109,7 @@ class Access:
     """
 
     def __init__(
-        self,
-        connection: Direct,
-        note_statement: Callable[[str], None] = lambda _: None,
-        may_repeat: Callable[[], bool] = lambda: False,
+        self, connection: Direct, note_statement: Callable[[str], None], may_repeat: Callable[[], bool]
     ) -> None:
         self._note_statement = note_statement
         self._may_repeat = may_repeat

@@ -93,6 +93,11 @@ END;
 """
 """The rows of `layout.py`. `place` is the offset."""
 OF_PARTITION = "grp = ?1 AND topic_id = ?2 AND number = ?3"
+BEFORE_CHANGE = f"""
+SELECT finished, coalesce(leader_epoch, -1), EXISTS (SELECT 1 FROM tautolog_attempts WHERE {OF_PARTITION})
+FROM tautolog_partitions LEFT JOIN tautolog_epochs USING (grp, topic_id, number) WHERE {OF_PARTITION}
+"""
+"""The finished offsets of a partition, its epoch, and whether it has rows of attempts. Each message needs all three."""
 VERSION = 1
 """The row of `tautolog_version`. A worker refuses a later version.
 
@@ -179,7 +184,6 @@ class SqliteStore(Store):
         if not self._lock.locked():  # or else the statements of many async handlers in a row could delay a heartbeat
             await asyncio.sleep(0)
         await self._lock.acquire()
-        access = Access(self._connection)
         rollback: asyncio.Future[None] | None = None
 
         def roll_back() -> asyncio.Future[None]:
@@ -212,10 +216,11 @@ class SqliteStore(Store):
                 raise
             return True
 
+        access = Access(self._connection, self._pragmas.note_statement, after_refusal)
         try:
             if not self._begin_in_loop(begin):
                 await self._in_thread(begin)
-            access = Access(self._connection, self._pragmas.note_statement, after_refusal)  # `begin` may replace it
+            access.connection = self._connection  # `begin` may have replaced it
             yield Transaction(access, roll_back, partial(self._after_handler, access))
             if rollback is not None:
                 raise LeaseLost(REVOKED)  # noqa: TRY301  # it must wait for the rollback, too
@@ -369,11 +374,18 @@ class SqliteStore(Store):
         rows = self._sql(f"SELECT leader_epoch FROM tautolog_epochs WHERE {OF_PARTITION}", *partition)
         return int(rows[0][0]) if rows else -1
 
+    def _before_change(self, partition: Partition) -> tuple[str, int, bool]:
+        """Return the row of `BEFORE_CHANGE`. A new partition is added first."""
+        if not (rows := self._sql(BEFORE_CHANGE, *partition)):
+            self._sql("INSERT INTO tautolog_partitions VALUES (?, ?, ?, '[]', '{}', '{}')", *partition)
+            rows = self._sql(BEFORE_CHANGE, *partition)
+        ((finished, epoch, has_rows),) = rows
+        return finished, epoch, bool(has_rows)
+
     def _change(self, progress: Progress, partition: Partition, *, tidies: bool) -> None:
         """The steps of `layout.py`. Only with `tidies` does the last one read the inline entries."""
-        self._sql("INSERT OR IGNORE INTO tautolog_partitions VALUES (?, ?, ?, '[]', '{}', '{}')", *partition)
+        stored, stored_epoch, has_rows = self._before_change(partition)
         epoch = progress.epochs.get(partition, -1)
-        stored_epoch = self._epoch(partition)
         if epoch > stored_epoch:
             self._sql("REPLACE INTO tautolog_epochs VALUES (?, ?, ?, ?)", *partition, epoch)
         reopened = progress.reopened.get(partition, ())
@@ -381,7 +393,6 @@ class SqliteStore(Store):
         if not (progress.unfenced and 0 <= epoch < stored_epoch):
             finished = without(union((), progress.finished.get(partition, ())), reopened)
         if finished or reopened:
-            stored = self._finished(partition)
             if outdated := singles(offset for offset in sorted(reopened) if text_contains(stored, offset)):
                 self._drop_rows(partition, outdated)
                 self._change_inline(partition, {}, {}, outdated)
@@ -390,8 +401,11 @@ class SqliteStore(Store):
         if partition in progress.moved:
             self._sql(f"UPDATE tautolog_partitions SET attempts = '{{}}' WHERE {OF_PARTITION}", *partition)
             self._sql(f"UPDATE tautolog_notes SET notes = '{{}}' WHERE {OF_PARTITION}", *partition)
-        self._write_rows(partition, rows_of(progress, partition))
-        self._drop_rows(partition, finished)
+        if partition in progress.attempts or partition in progress.notes:
+            self._write_rows(partition, rows_of(progress, partition))
+            has_rows = True
+        if has_rows:
+            self._drop_rows(partition, finished)
         attempts = inline_attempts(progress, partition)
         dead = progress.dead.get(partition, {})
         if attempts or dead or (tidies and finished):
@@ -602,9 +616,9 @@ class SqliteStore(Store):
             self._connection, self._replace = new, False
         if partition is not None:
             self._pragmas.apply(self._connection, partition)
+        self._connection.set_pragma("synchronous", synchronous)
+        self._connection.set_pragma("wal_autocheckpoint", CHECKPOINT_PAGES if may_checkpoint else 0)
         execute = self._cursor().execute
-        execute(f"PRAGMA synchronous = {synchronous}")
-        execute(f"PRAGMA wal_autocheckpoint = {CHECKPOINT_PAGES if may_checkpoint else 0}")
         if not waits:
             execute("PRAGMA busy_timeout = 0")
         try:
@@ -646,6 +660,8 @@ class SqliteStore(Store):
         self._has_attached |= action == sqlite3.SQLITE_ATTACH
         if not self._in_handler:
             return sqlite3.SQLITE_OK
+        if action == sqlite3.SQLITE_PRAGMA:
+            self._connection.forget_pragmas()
         if action != sqlite3.SQLITE_TRANSACTION:
             return self._pragmas.authorize(action, what, value)
         self._ignored.add(what)
