@@ -33,6 +33,15 @@ def path(tmp_path):
 
 
 @pytest.fixture
+def archive(tmp_path):
+    """The name of a second database of the user."""
+    name = str(tmp_path / "archive.db")
+    with contextlib.closing(sqlite3.connect(name, isolation_level=None)) as connection:
+        connection.execute("CREATE TABLE sales AS SELECT 1 AS number")
+    return name
+
+
+@pytest.fixture
 def store(path, run):
     store = open_store(f"sqlite:///{path}", "shop")
     run(store.open())
@@ -291,8 +300,35 @@ def test_event_loop_does_not_wait_for_the_writer_of_another_process(store, path,
 
 
 @pytest.mark.quick
-def test_event_loop_commits_nothing_to_an_attached_database(store, path, run):
-    """Without a write-ahead log, that commit syncs, and waits for the readers of other processes."""
+@pytest.mark.parametrize(
+    "statement",
+    [
+        "INSERT INTO sales VALUES (2)",
+        "UPDATE archive.sales SET number = 2",
+        "DELETE FROM archive.sales",
+        "CREATE TABLE archive.returns (number)",
+        "ALTER TABLE archive.sales ADD COLUMN price",
+        "DROP TABLE archive.sales",
+    ],
+)
+def test_handler_can_only_read_an_attached_database(store, path, archive, run, statement):
+    """SQLite would commit the progress first, so a full disk could finish the message without its row."""
+
+    async def scenario():
+        async with store.transaction(DONE, {}) as connection:
+            connection.execute("ATTACH ? AS archive", [archive])
+            with pytest.raises(sqlite3.NotSupportedError, match="attached database archive"):
+                connection.execute(statement)
+            connection.execute("CREATE TEMP TABLE sold AS SELECT * FROM archive.sales")
+            connection.execute("UPDATE stock SET amount = amount - (SELECT sum(number) FROM sold)")
+
+    run(scenario())
+    assert apples(path) == 9
+
+
+@pytest.mark.quick
+def test_event_loop_commits_nothing_beside_an_attached_database(store, archive, run):
+    """Without a write-ahead log in that file, the commit waits for the readers of other processes."""
     threads = set()
     store._connection.set_trace_callback(lambda text: text == "COMMIT" and threads.add(threading.current_thread()))
 
@@ -300,9 +336,8 @@ def test_event_loop_commits_nothing_to_an_attached_database(store, path, run):
         for offset in range(3):
             async with store.transaction(single(offset), {}) as connection:
                 if offset == 0:
-                    connection.execute("ATTACH ? AS archive", [str(path.with_name("archive.db"))])
-                    connection.execute("CREATE TABLE archive.sales (number)")
-                connection.execute("INSERT INTO archive.sales VALUES (?)", [offset])
+                    connection.execute("ATTACH ? AS archive", [archive])
+                connection.execute("SELECT * FROM archive.sales")
 
     run(scenario())
     assert threads

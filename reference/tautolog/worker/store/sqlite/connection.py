@@ -105,7 +105,7 @@ class Access:
     """The right of one attempt to use the connection.
 
     `note_statement` gets each statement that has run. After an error, `may_repeat` says whether the store has removed
-    its cause (`pragmas.py`).
+    its cause (`authorizer.py`).
     """
 
     def __init__(

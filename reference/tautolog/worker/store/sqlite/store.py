@@ -47,10 +47,10 @@ from tautolog.worker.store.base import (
 )
 from tautolog.worker.store.layout import AttemptRow, inline_attempts, rows_of, with_rows
 from tautolog.worker.store.ranges import contains, edited_text, singles, text_contains, union, without
+from tautolog.worker.store.sqlite.authorizer import Authorizer
 from tautolog.worker.store.sqlite.connection import ROLLED_BACK, STAMPS, Access, Direct, Transaction
 from tautolog.worker.store.sqlite.outbox import SCHEMA as OUTBOX
 from tautolog.worker.store.sqlite.outbox import SqliteOutbox
-from tautolog.worker.store.sqlite.pragmas import Pragmas
 from tautolog.worker.store.sqlite.reports import Reports
 from tautolog.worker.threads import HandlerThreads
 
@@ -137,11 +137,11 @@ class SqliteStore(Store):
         self._chunks: dict[int, array[int]] = {}
         self._in_handler = False
         self._ignored: set[str | None] = set()
-        self._pragmas = Pragmas()
+        self._authorizer = Authorizer()
         self._leases_cleaned = 0.0
         self._commits_in_loop = 0
         self._may_restart_log = True  # the first commit after a checkpoint syncs the header of the log
-        self._has_attached = False  # a commit to a handler's other database may sync, and wait for its readers
+        self._has_attached = False  # a commit then waits for the readers of that database
 
     async def open(self) -> None:
         """Open the file, or create it."""
@@ -201,11 +201,11 @@ class SqliteStore(Store):
             partition = next(iter(progress.finished), None)
             self._begin(synchronous="NORMAL", partition=partition, waits=waits, may_checkpoint=may_checkpoint)
             self._check(held)
-            self._pragmas.begin_attempt(self._connection)
+            self._authorizer.begin_attempt(self._connection)
             self._in_handler = True
 
         def after_refusal() -> bool:
-            if not self._pragmas.take_refusal(self._connection):
+            if not self._authorizer.take_refusal(self._connection):
                 return False
             self._in_handler = False
             self._connection.rollback()
@@ -216,7 +216,7 @@ class SqliteStore(Store):
                 raise
             return True
 
-        access = Access(self._connection, self._pragmas.note_statement, after_refusal)
+        access = Access(self._connection, self._authorizer.note_statement, after_refusal)
         try:
             if not self._begin_in_loop(begin):
                 await self._in_thread(begin)
@@ -615,7 +615,7 @@ class SqliteStore(Store):
             new.set_authorizer(self._authorize)
             self._connection, self._replace = new, False
         if partition is not None:
-            self._pragmas.apply(self._connection, partition)
+            self._authorizer.apply(self._connection, partition)
         self._connection.set_pragma("synchronous", synchronous)
         self._connection.set_pragma("wal_autocheckpoint", CHECKPOINT_PAGES if may_checkpoint else 0)
         execute = self._cursor().execute
@@ -655,7 +655,7 @@ class SqliteStore(Store):
             self._connection.set_authorizer(self._authorize)
         return ignored
 
-    def _authorize(self, action: int, what: str | None, value: str | None, *_: str | None) -> int:
+    def _authorize(self, action: int, what: str | None, value: str | None, database: str | None, _: object) -> int:
         """Ignore a handler's own commit and rollback, but remember them."""
         self._has_attached |= action == sqlite3.SQLITE_ATTACH
         if not self._in_handler:
@@ -663,7 +663,7 @@ class SqliteStore(Store):
         if action == sqlite3.SQLITE_PRAGMA:
             self._connection.forget_pragmas()
         if action != sqlite3.SQLITE_TRANSACTION:
-            return self._pragmas.authorize(action, what, value)
+            return self._authorizer.authorize(action, what, value, database)
         self._ignored.add(what)
         return sqlite3.SQLITE_IGNORE
 

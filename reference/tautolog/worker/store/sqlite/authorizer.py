@@ -1,4 +1,4 @@
-"""The pragmas of an "inbox" handler, whose connection is already in a transaction.
+"""Refuses the statements of an "inbox" handler that cannot work in the transaction of the store.
 
 SQLite ignores `PRAGMA foreign_keys = ON` there without an error. A handler that deletes a customer would then leave
 the orders that `ON DELETE CASCADE` should remove. So the authorizer refuses a pragma that would have no effect:
@@ -7,6 +7,9 @@ the orders that `ON DELETE CASCADE` should remove. So the authorizer refuses a p
   with that setting, and repeats the statement. Later attempts of the partition begin with the setting, so they need no
   second beginning. Other handlers keep SQLite's default.
 * In any other case, the handler gets an error that says why.
+
+It also refuses a write to an attached database. With a write-ahead log, SQLite commits one file after the other, so a
+crash or a full disk could finish the message without that write.
 """
 
 from __future__ import annotations
@@ -21,6 +24,12 @@ TOO_LATE = (
     "SQLite cannot switch foreign keys within a transaction: "
     "run PRAGMA foreign_keys before the handler's first other statement, and before its first worker.send"
 )
+ATTACHED = (
+    "a handler can only read the attached database {name}, because SQLite cannot commit two files atomically: "
+    "move the table into the store's file"
+)
+_WRITES = (sqlite3.SQLITE_INSERT, sqlite3.SQLITE_UPDATE, sqlite3.SQLITE_DELETE)
+"""A change of the schema also counts as one of these."""
 _BOOLEANS = dict.fromkeys(("1", "on", "yes", "true"), True) | dict.fromkeys(("0", "off", "no", "false"), False)
 _FIXED = {
     "fullfsync": {word for word, is_on in _BOOLEANS.items() if is_on},
@@ -31,8 +40,8 @@ _FIXED = {
 """The only values with which the store can work. SQLite itself refuses a change of `synchronous`."""
 
 
-class Pragmas:
-    """Decides on the pragmas of the handlers of one store, whose attempts run one after another."""
+class Authorizer:
+    """Decides on the statements of the handlers of one store, whose attempts run one after another."""
 
     def __init__(self) -> None:
         self._default: bool | None = None
@@ -42,6 +51,7 @@ class Pragmas:
         self._is_used = False
         self._changes = 0
         self._refused: tuple[str, str] | None = None
+        self._refused_database: str | None = None
 
     def apply(self, connection: Direct, partition: Partition) -> None:
         """Before a transaction: give the connection the setting that the handler of this partition has chosen."""
@@ -59,13 +69,17 @@ class Pragmas:
         self._is_used = False
         self._changes = connection.total_changes
         self._refused = None
+        self._refused_database = None
 
     def note_statement(self, statement: str) -> None:
         """The handler has run this statement. The authorizer does not see one that SQLite has prepared before."""
         self._is_used = self._is_used or not statement.lstrip().lower().startswith("pragma")
 
-    def authorize(self, action: int, name: str | None, value: str | None) -> int:
+    def authorize(self, action: int, name: str | None, value: str | None, database: str | None) -> int:
         """The response of SQLite's authorizer to a handler."""
+        if action in _WRITES and database not in {"main", "temp"}:
+            self._refused_database = database
+            return sqlite3.SQLITE_DENY
         if action != sqlite3.SQLITE_PRAGMA:
             self._is_used = True
         elif name is not None and value is not None and not self._works(name.lower(), value.lower()):
@@ -75,6 +89,9 @@ class Pragmas:
 
     def take_refusal(self, connection: Direct) -> bool:
         """After an error: return whether a new transaction removes its cause. Raises the reason for a refusal."""
+        if (database := self._refused_database) is not None:
+            self._refused_database = None
+            raise sqlite3.NotSupportedError(ATTACHED.format(name=database))
         if self._refused is None:
             return False
         name, value = self._refused
