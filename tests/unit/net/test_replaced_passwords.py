@@ -6,6 +6,7 @@ import pytest
 
 from support.broker.piped_broker import PipedBroker, _Transport
 from support.wire.logins import LoginClient, upsertion
+from support.wire.raw_client import batch, produce_request
 from tautolog.common.steps import finish
 from tautolog.core.metadata.publisher import Metadata
 from tautolog.core.metadata.records import encode
@@ -18,7 +19,7 @@ from tautolog.protocol.messages.alter_user_scram_credentials import (
     AlterUserScramCredentialsRequest,
     ScramCredentialDeletion,
 )
-from tautolog.protocol.messages.api_keys import ALTER_USER_SCRAM_CREDENTIALS
+from tautolog.protocol.messages.api_keys import ALTER_USER_SCRAM_CREDENTIALS, PRODUCE
 
 MINUTE_MS = 60_000
 SHA_256 = scram.BY_NAME["SCRAM-SHA-256"]
@@ -165,6 +166,40 @@ def test_disconnect_ends_the_earlier_logins_of_each_mechanism_although_another_c
     new = broker.log_in("ann", "new")
     broker.change(upsertion("ann", "newer"))
     assert broker.open_after(0) == [other, new]
+
+
+@pytest.mark.parametrize("cause", ["hour", "disconnect", "expiry"])
+def test_producer_gets_the_response_to_each_stored_record_before_its_connection_ends(cause, monkeypatch):
+    """Otherwise a producer without idempotence, as librdkafka is by default, would repeat the record."""
+    broker = Logins()
+    broker.create("orders", 1)
+    client = broker.log_in("ann", "old")
+    connection, transport = client.connection, client._transport
+    transport.write_eof = lambda: transport.writes.append("end")
+    if cause != "expiry":
+        broker.change(upsertion("ann", "new") if cause == "hour" else disconnecting("ann", "new"))
+
+    def produce():
+        data = b"".join(encode_request(PRODUCE, 9, 1, "test", produce_request("orders", batch([b"paid"]))))
+        connection.get_buffer(-1)[: len(data)] = data
+        connection.buffer_updated(len(data))
+        broker.feed_together([])
+
+    held = []
+    with monkeypatch.context() as patch:
+        patch.setattr(broker, "carry_out", held.append)  # as if the followers were slow
+        produce()
+        broker.open_after(1000 if cause == "expiry" else 60)
+        produce()
+    assert "login-refused" in broker.audit[-1]
+    assert transport.writes == []
+    for effect in held:
+        broker.carry_out(effect)
+    broker.feed_together([])
+    response, end = transport.writes
+    (stored,) = decode_response(PRODUCE, 9, memoryview(response)[4:])[1].responses[0].partition_responses
+    assert (stored.error_code, stored.base_offset, end) == (0, 0, "end")
+    assert broker.log_in("bob", "same").end_offset("orders") == 1
 
 
 def test_broker_that_catches_up_from_a_snapshot_learns_of_a_disconnect_once():

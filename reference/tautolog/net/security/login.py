@@ -16,6 +16,7 @@ A refused token first gets the error challenge of RFC 7628. A request that waits
 The listener's next sweep closes the connections of a deleted user, also if a new user has got its name meanwhile. So it
 does after `user add --disconnect`. Otherwise a connection ends an hour after a sweep has first seen that its password
 is no longer the present one, unless it logs in again. That needs no record, because no connection outlives its broker.
+Whenever a login ends, a producer still gets the responses to its stored records, so that it does not repeat them.
 """
 
 from __future__ import annotations
@@ -58,6 +59,7 @@ LONGEST_LOGIN_MS: Final = 2**31 - 1
 """Some clients keep the lifetime in a timer of 32 bits."""
 WAITING: Final = frozenset({FETCH, JOIN_GROUP, SYNC_GROUP, SHARE_FETCH})
 """The client decides how long these requests wait, and their answers have new data."""
+EXPIRED: Final = "the login has expired: the client must reauthenticate in time, or reconnect"
 
 
 def connections_of(policy: Policy) -> Callable[[Listener], Connection]:
@@ -130,13 +132,18 @@ class SaslConnection(SecureConnection):
             return
         user = self.peer.principal.removeprefix("User:")
         if reason := self._policy.revocation(user, self._mechanism, self._revocation_count):
-            self.deny(LoginError(reason, user))
+            self._log_out(LoginError(reason, user))
         elif self._password_id == self._policy.password_id(user, self._mechanism) or self._password_id is None:
             self._replaced_ms = None
         elif self._replaced_ms is None:
             self._replaced_ms = now_ms
         elif now_ms - self._replaced_ms >= REPLACED_PASSWORD_MS:
-            self.deny(LoginError("the password of this connection was replaced an hour ago", user))
+            self._log_out(LoginError("the password of this connection was replaced an hour ago", user))
+
+    def _log_out(self, error: LoginError) -> None:
+        if self._state is State.OPEN:
+            self._audit(error)
+            self.drain()
 
     def _share(self) -> bool:
         is_valid = self._expires_ms is None or self._listener.now().monotonic_ms < self._expires_ms
@@ -153,7 +160,7 @@ class SaslConnection(SecureConnection):
             self._begin_login()
             self._choose(*self._open(frame))
         else:
-            self.deny(LoginError("the login has expired: the client must reauthenticate in time, or reconnect"))
+            self._log_out(LoginError(EXPIRED))
         return 1
 
     def _before_login(self, now: Instant, key: int, frame: memoryview) -> None:
@@ -265,7 +272,7 @@ class SaslConnection(SecureConnection):
     def _expire(self) -> None:
         """An idle connection stays, because its client may log in again before its next request."""
         if any(request.key in WAITING and request.answer_bytes is None for request in self._answers.open):
-            self.deny(LoginError("the login has expired: the client must reauthenticate in time, or reconnect"))
+            self._log_out(LoginError(EXPIRED))
 
     def _fail(self, request: OpenRequest, answer: Message, error: LoginError) -> None:
         self._audit(error)
