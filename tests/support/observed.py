@@ -71,5 +71,12 @@ def ask(url, method, headers=None, **body):
     return status, json.loads(text)
 
 
+def shown_places(url, topic, *offsets):
+    """Name the records at these offsets of partition 0, as the page does."""
+    shown = ask(url, "records", topic=topic, partition=0, start="earliest")[1]["records"]
+    identities = {record["offset"]: record["identity"] for record in shown}
+    return [[0, offset, identities[offset]] for offset in offsets]
+
+
 def children(pid):
     return [int(child) for child in Path(f"/proc/{pid}/task/{pid}/children").read_text("ascii").split()]

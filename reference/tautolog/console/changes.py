@@ -14,12 +14,12 @@ from tautolog.client import positions, records, sending
 from tautolog.client.admin import groups, intents, topics
 from tautolog.client.admin.configs import change_topic
 from tautolog.client.cluster import Cluster
-from tautolog.client.errors import InvalidInput
+from tautolog.client.errors import Failed, InvalidInput
 from tautolog.client.link import CHANGE_MS, connect
 from tautolog.client.reading.partitions import of_topic
 from tautolog.client.reading.totals import Row
 from tautolog.common import values
-from tautolog.console import fields, keys, letters
+from tautolog.console import fields, keys, letters, places
 from tautolog.protocol.topic_partition import TopicPartition
 
 _log = logging.getLogger("tautolog.console")
@@ -85,7 +85,7 @@ def reset_group(cluster: Cluster, asked: Row) -> Row:
     """Move a group without members `to` a position in a topic, or in one `partition`. With `dry_run`, only return the offsets.
 
     `later` is "keep" or "again". It and `same_ids` are the options of `tautolog group reset`. `previewed` has the
-    `offsets` of a dry run, and the reset then goes to exactly those.
+    `offsets` of a dry run, and the reset then goes to exactly those, or is refused.
     """
     group, topic = fields.required(asked, "group"), fields.required(asked, "topic")
     position = groups.parse_target(fields.text(asked, "to"), "the position")
@@ -100,16 +100,21 @@ def reset_group(cluster: Cluster, asked: Row) -> Row:
         _log.info("console: %s resets the group %r in %r to %r", asked["visitor"], group, topic, asked["to"])
     with connect(cluster, CHANGE_MS) as link:
         wanted = positions.partitions_of(link, topic, () if partition is None else (partition,))
+        identity = places.identity_of_topic(link, topic)
         if previewed is not None:
             if not previewed.keys() <= set(wanted):
                 raise InvalidInput("the preview has other partitions, so nothing was changed: preview the reset again")
+            if any(row.get("identity") != identity for row in asked["previewed"]):
+                raise Failed(f"{topic} was created again, so nothing was changed: preview the reset again")
             wanted = list(previewed)
         changes, effects, outcomes, warning = groups.reset(
             link, group, wanted, position, dry_run=dry_run, choices=choices, previewed=previewed
         )
     outcomes.check(None if dry_run else lambda _: "the other offsets were reset")
     rows = [
-        {"topic": topic, "partition": at[1], **changes[at]._asdict(), **effects.get(at, groups.Effect(0, 0))._asdict()}
+        {"topic": topic, "partition": at[1], "identity": identity}
+        | changes[at]._asdict()
+        | effects.get(at, groups.Effect(0, 0))._asdict()
         for at in wanted
         if at in changes
     ]
@@ -127,6 +132,7 @@ def _previewed(asked: Row, topic: str) -> dict[TopicPartition, groups.OffsetChan
             fields.optional_number(row, "before"),
             fields.number(row.get("after"), "a previewed offset"),
             fields.number(row.get("end"), "a previewed end"),
+            fields.number(row.get("finished"), "a previewed number of finished records"),
         )
         for row in rows
     }

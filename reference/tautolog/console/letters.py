@@ -3,7 +3,10 @@
 from __future__ import annotations
 
 import logging
+import threading
 import time
+from collections.abc import Iterator
+from contextlib import contextmanager, nullcontext
 from typing import Final
 
 from tautolog.client.cluster import Cluster
@@ -13,16 +16,19 @@ from tautolog.client.letters.marking import marker, why_not_discarded
 from tautolog.client.letters.sending_back import Round, Verdict, send_back
 from tautolog.client.letters.states import DISCARDED, OPEN, StateReader
 from tautolog.client.link import CHANGE_MS, Link, connect
-from tautolog.client.reading.search import whole
 from tautolog.client.reading.totals import Row
 from tautolog.client.redriving import NotRedrivable, Sources
 from tautolog.common.text import count
-from tautolog.console import fields
+from tautolog.console import fields, places
 
 _log = logging.getLogger("tautolog.console")
 
 READ_SECONDS: Final = 20.0
 """How long a page waits while the sources are searched for later records."""
+
+_claimed: set[tuple[str, places.ShownPlace]] = set()
+"""The letters that a running request changes, with their topics."""
+_claimed_lock: Final = threading.Lock()
 
 
 def redrive(cluster: Cluster, asked: Row) -> Row:
@@ -36,7 +42,8 @@ def redrive(cluster: Cluster, asked: Row) -> Row:
                 f"{source} has {count(left, 'offset')} more than the console can read; the command has no limit"
             )
 
-    with connect(cluster, CHANGE_MS) as link:
+    dry_run = fields.flag(asked, "dry_run")
+    with nullcontext() if dry_run else _claim(asked, "sent"), connect(cluster, CHANGE_MS) as link:
         letters = _letters(link, asked, "sent")
         sources = Sources(link)
         try:
@@ -46,7 +53,7 @@ def redrive(cluster: Cluster, asked: Row) -> Row:
         deadline = time.monotonic() + READ_SECONDS
         verdicts = list(checked.verdicts())
         _refuse_skips(verdicts, "nothing was sent")
-        if fields.flag(asked, "dry_run"):
+        if dry_run:
             return {"notes": list(dict.fromkeys(filter(None, map(_note, verdicts))))}
         _log.info("console: %s redrives %d dead letters of %r", asked["visitor"], len(letters), topic)
         verdicts.clear()
@@ -61,7 +68,7 @@ def redrive(cluster: Cluster, asked: Row) -> Row:
 def discard(cluster: Cluster, asked: Row) -> Row:
     """Mark the dead letters at these `places` as discarded."""
     topic = fields.text(asked, "topic")
-    with connect(cluster, CHANGE_MS) as link:
+    with _claim(asked, DISCARDED), connect(cluster, CHANGE_MS) as link:
         letters = _letters(link, asked, DISCARDED)
         for problem in filter(None, map(why_not_discarded, letters)):
             raise Failed(f"nothing was discarded: {problem}")
@@ -75,22 +82,43 @@ def discard(cluster: Cluster, asked: Row) -> Row:
     return {"discarded": len(letters)}
 
 
+@contextmanager
+def _claim(asked: Row, participle: str) -> Iterator[None]:
+    """Keep other requests away from these letters, which are marked only after they have been sent.
+
+    The second request is refused. If it waited, it would send a letter twice that was already redriven before both.
+    """
+    topic = fields.text(asked, "topic")
+    wanted = {(topic, place) for place in places.requested(asked)}
+    with _claimed_lock:
+        if taken := wanted & _claimed:
+            _, place = min(taken)
+            letter = f"{topic}:{place.partition}:{place.offset}"
+            raise Failed(f"another request is changing {letter}, so this one has {participle} nothing: reload the page")
+        _claimed.update(wanted)
+    try:
+        yield
+    finally:
+        with _claimed_lock:
+            _claimed.difference_update(wanted)
+
+
 def _letters(link: Link, asked: Row, participle: str) -> list[DeadLetterRecord]:
     """Read the letters again, so that the page cannot choose their content.
 
     Each must still have the `state` that the question has named, which is by default open.
     """
     topic = fields.text(asked, "topic")
-    places = {(partition, offset) for partition, offset in fields.rows(asked, "places", 2)}
+    wanted = places.requested(asked)
     states = StateReader(topic).catch_up(link)
     letters = [
         letter
-        for record in whole(link, topic, places)
+        for record in places.read(link, topic, wanted)
         if (letter := DeadLetterRecord.of_any_tool(topic, record, states.of_record))
     ]
     advice = f"nothing was {participle}; reload the page, and select them again"
-    if len(letters) < len(places):
-        raise Failed(f"{topic} has only {len(letters)} of these {len(places)} dead letters: {advice}")
+    if len(letters) < len(wanted):
+        raise Failed(f"{topic} no longer has {count(len(wanted) - len(letters), 'selected dead letter')}: {advice}")
     shown = fields.text(asked, "state") or OPEN
     for letter in letters:
         if letter.state != shown:

@@ -15,24 +15,25 @@ from tautolog.client.dead_letter import UNKNOWN, DeadLetterRecord
 from tautolog.client.errors import Failed, InvalidInput
 from tautolog.client.letters.states import STATES, Place, StateReader, States
 from tautolog.client.link import Link, connect
-from tautolog.client.reading.search import Found, Query, Search, whole
+from tautolog.client.reading.search import Found, Query, Search
 from tautolog.client.reading.totals import Row
 from tautolog.client.schemas.decoder import Decoder
-from tautolog.console import fields
+from tautolog.console import fields, places
 from tautolog.protocol.records.record import Record
 
 
 def search(cluster: Cluster, decoder: Decoder | None, asked: Row) -> Row:
-    """One page of a search. `left` of the answer asks for the next page."""
+    """One page of a search. `left` and `topic_id` of the response ask for the next page."""
     start = positions.parse(fields.text(asked, "start") or "latest", "the start")
     fields.number(abs(start.value), "the start")
     left = None if asked.get("left") is None else {one[0]: (one[1], one[2]) for one in fields.rows(asked, "left", 3)}
     with connect(cluster) as link:
         states = _LetterStates(link, fields.text(asked, "topic"))
-        page = Search(link, _query(asked, states)._replace(start=start, left=left), decoder).page()
-        shown = [_record(found, states) for found in page.records]
+        searching = Search(link, _query(asked, states)._replace(start=start, left=left), decoder)
+        page = searching.page()
+        shown = [_record(found, searching.topic_id, states) for found in page.records]
     rest = [[index, *offsets] for index, offsets in page.left.items()]
-    return page._asdict() | {"records": shown, "left": rest}
+    return page._asdict() | {"records": shown, "left": rest, "topic_id": searching.topic_id}
 
 
 def tail(cluster: Cluster, decoder: Decoder | None, asked: Row) -> Row:
@@ -46,10 +47,10 @@ def tail(cluster: Cluster, decoder: Decoder | None, asked: Row) -> Row:
     unseen = frozenset(fields.numbers(asked, "unseen"))
     with connect(cluster) as link:
         states = _LetterStates(link, fields.text(asked, "topic"))
-        query = _query(asked, states)._replace(after=after, unseen=unseen, topic_id=fields.text(asked, "topic_id"))
+        query = _query(asked, states)._replace(after=after, unseen=unseen)
         found = Search(link, query, decoder)
         page = found.page()
-        shown = [_record(record, states) for record in page.records]
+        shown = [_record(record, found.topic_id, states) for record in page.records]
     return {
         "records": shown,
         "after": sorted(((found.after or {}) | found.ends).items()),  # a partition without a leader keeps its offset
@@ -62,14 +63,15 @@ def tail(cluster: Cluster, decoder: Decoder | None, asked: Row) -> Row:
 
 
 def value(cluster: Cluster, decoder: Decoder | None, asked: Row) -> Row:
-    """The whole value at a `partition` and an `offset`, or its JSON if `decoded`. A page has only its start."""
+    """The whole value at the only one of the `places`, or its JSON if `decoded`. A page has only its start."""
     topic = fields.required(asked, "topic")
-    partition = fields.number(asked.get("partition"), "the partition")
-    offset = fields.number(asked.get("offset"), "the offset")
+    wanted = places.requested(asked)
+    if len(wanted) != 1:
+        raise InvalidInput("name exactly one place")
     with connect(cluster) as link:
-        record = next(whole(link, topic, [(partition, offset)]), None)
-    if record is None or record.timestamp != asked.get("timestamp"):  # the topic may have been created again
-        raise Failed(f"{topic}:{partition} no longer has this record")
+        record = next(iter(places.read(link, topic, wanted)), None)
+    if record is None:
+        raise Failed(f"{topic} no longer has this record")
     if asked.get("decoded") and decoder is not None and (decoded := decoder.value(topic, record.value, record.headers)):
         return {"value": decoded.json}
     return {"value": json.loads(records.to_json(record))["value"]}
@@ -109,6 +111,7 @@ class _LetterStates:
 def _query(asked: Row, states: _LetterStates) -> Query:
     return Query(
         fields.text(asked, "topic"),
+        topic_id=fields.text(asked, "topic_id"),
         partition=fields.optional_number(asked, "partition"),
         key=fields.text(asked, "key").encode(),
         exact_key=fields.text(asked, "exact_key").encode(),
@@ -129,8 +132,9 @@ def _header(text: str) -> tuple[str, bytes | None] | None:
     return name, wanted.encode() if equals else None
 
 
-def _record(found: Found, states: _LetterStates) -> Row:
+def _record(found: Found, topic_id: str, states: _LetterStates) -> Row:
     letter = DeadLetterRecord.of_any_tool(found.topic, found)
     document: Row = json.loads(records.to_json(found)) if letter is None else letter.document() | states.of(found)
     decoded = {part: one._asdict() for part, one in found.decoded}
-    return document | {"size": found.size, "cut": found.cut, "decoded": decoded}
+    identity = places.identity_of_record(topic_id, found)
+    return document | {"size": found.size, "cut": found.cut, "decoded": decoded, "identity": identity}

@@ -8,7 +8,7 @@ from types import SimpleNamespace
 import pytest
 from click.testing import CliRunner
 
-from support.observed import ask, console_url, get, scrape, write
+from support.observed import ask, console_url, get, scrape, shown_places, write
 from support.served import wait_for
 from support.wire.raw_client import RawClient
 from tautolog.cli.main import tautolog
@@ -354,7 +354,7 @@ def test_console_shows_changes_and_counts_the_states(shop, served):
         return scrape(url.rstrip("/"))["tautolog_dead_letters_open", shop.dead]
 
     def change(method, offset, **more):
-        return ask(url, method, topic=shop.dead, places=[[0, offset]], **more)
+        return ask(url, method, topic=shop.dead, places=shown_places(url, shop.dead, offset), **more)
 
     for name in (b"a", b"b", b"c"):
         shop.fail(name, name)
@@ -400,7 +400,7 @@ def test_letters_of_other_tools_are_open_until_they_are_discarded(shop, served):
     shown = ask(url, "records", topic=shop.dead, state="open")[1]["records"]
     assert [(record["state"], record["foreign"]) for record in shown] == [("open", True)] * 3
     assert shop.letters("redrive", "--all", code=1).count("the dead letter of another tool") == 3
-    assert ask(url, "discard", topic=shop.dead, places=[[0, 2]])[0] == 200
+    assert ask(url, "discard", topic=shop.dead, places=shown_places(url, shop.dead, 2))[0] == 200
     assert "discarded 2 dead letters" in shop.letters("discard", "--all")
     assert scrape(url.rstrip("/"))["tautolog_dead_letters_open", shop.dead] == 0
 

@@ -11,7 +11,7 @@ import pytest
 from click.testing import CliRunner
 from rich.console import Console
 
-from support.observed import ATTACK, DEAD, ask, children, console_url, get, metrics_urls, scrape, write
+from support.observed import ATTACK, DEAD, ask, children, console_url, get, metrics_urls, scrape, shown_places, write
 from support.served import wait_for
 from support.wire.raw_client import RawClient
 from tautolog.cli.main import tautolog
@@ -75,8 +75,9 @@ def test_large_values_are_cut_between_characters(url):
 def test_redrive_sends_the_whole_message_or_nothing(served, url):
     with RawClient(served.address) as client:
         before = client.end_offset("returned")
-        assert ask(url, "redrive", topic="returned.dead", places=[[0, 0], [0, 1]])[0] == 502
-        assert ask(url, "redrive", topic="returned.dead", places=[[0, 0]]) == (200, {"sent": {"returned": 1}})
+        (place,) = shown_places(url, "returned.dead", 0)
+        assert ask(url, "redrive", topic="returned.dead", places=[place, [0, 1, place[2]]])[0] == 502
+        assert ask(url, "redrive", topic="returned.dead", places=[place]) == (200, {"sent": {"returned": 1}})
         assert [record.value for record in records(client.fetch("returned", before).records)] == [b"x" * 100_000]
 
 
@@ -87,8 +88,9 @@ def test_redrive_invents_no_message_and_keeps_nulls(served, url):
         about = [("__dlq.errors.topic", b"empty"), *DEAD[1:]]
         of_worker = [*about, ("tautolog.id", b"1"), ("nothing", None)]
         write(client, "empty.dead", [Record(0, 7, None, None, of_worker), Record(1, 7, None, None, about)])
-        assert "has no copy" in ask(url, "redrive", topic="empty.dead", places=[[0, 0], [0, 1]])[1]["error"]
-        ask(url, "redrive", topic="empty.dead", places=[[0, 0]])
+        places = shown_places(url, "empty.dead", 0, 1)
+        assert "has no copy" in ask(url, "redrive", topic="empty.dead", places=places)[1]["error"]
+        ask(url, "redrive", topic="empty.dead", places=places[:1])
         (record,) = records(client.fetch("empty", 0).records)
         assert (record.value, record.headers[0]) == (None, ("nothing", None))
 
@@ -98,7 +100,8 @@ def test_redrive_does_not_believe_a_header(served, url):
         client.create("forged")
         write(client, "forged", [Record(0, 7, b"k", b"pay me", DEAD)])
         before = client.end_offset("returned")
-        assert "--allow-topic returned" in ask(url, "redrive", topic="forged", places=[[0, 0]])[1]["error"]
+        places = shown_places(url, "forged", 0)
+        assert "--allow-topic returned" in ask(url, "redrive", topic="forged", places=places)[1]["error"]
         assert client.end_offset("returned") == before
 
 
@@ -182,7 +185,7 @@ def test_console_has_only_the_permissions_of_its_login(serve, tmp_path, monkeypa
     assert len(ask(url, "records", topic="dead")[1]["records"]) == 1
     for topic in ("returned", "hidden"):
         assert "TOPIC_AUTHORIZATION_FAILED" in ask(url, "records", topic=topic)[1]["error"]
-    status, answer = ask(url, "redrive", topic="dead", places=[[0, 0]])
+    status, answer = ask(url, "redrive", topic="dead", places=shown_places(url, "dead", 0))
     assert status == 502, answer
     for method, body in (
         ("send", {"topic": "dead", "record": {"value": "v"}}),

@@ -9,7 +9,7 @@ from contextlib import ExitStack, contextmanager
 
 import pytest
 
-from support.observed import DEAD, ask
+from support.observed import DEAD, ask, shown_places
 from support.served import Program, wait_for
 from support.servers import redis_setups
 from support.wire.raw_client import RawClient
@@ -59,11 +59,13 @@ def test_console_reads_and_changes_a_secured_cluster(secured, tmp_path, client):
             ("create-topic", {"topic": topic}),
             ("create-topic", {"topic": dead}),
             ("send", {"topic": dead, "record": {"value": "v", "headers": headers}}),
-            ("redrive", {"topic": dead, "places": [[0, 0]]}),
+            ("redrive", {"topic": dead}),
             ("reset-group", {"group": topic, "topic": topic, "to": "earliest"}),
             ("configs", {"topic": topic}),
             ("delete-topic", {"topic": dead, "confirmation": dead}),
         ):
+            if method == "redrive":
+                body["places"] = shown_places(url, dead, 0)
             status, response = ask(url, method, **body)
             assert status == 200, response
         assert [record["value"] for record in ask(url, "records", topic=topic)[1]["records"]] == ["v"]

@@ -103,6 +103,27 @@ def test_question_names_the_state_of_a_discarded_letter(tab, served, url):
     tab.shows("Redrove 1 message to asked")
 
 
+def test_double_click_on_redrive_asks_once(tab, served, url):
+    with RawClient(served.address) as client:
+        for name in ("clicked", "clicked.dead"):
+            client.create(name)
+        write(client, "clicked.dead", [Record(0, 7, b"k", b"v", [("__dlq.errors.topic", b"clicked"), *DEAD[1:]])])
+    tab.visit(f"{url}#dead-letters?name=clicked.dead", "1 record found")
+    requests_sent = tab.run("""{
+        const [original, paths] = [window.fetch, []];
+        window.fetch = (path, options) => { paths.push(path); return original(path, options); };
+        const button = [...document.querySelectorAll('button')].find((button) => /^Redrive/.test(button.textContent));
+        button.click();
+        button.click();
+        window.fetch = original;
+        paths;
+    }""")
+    assert requests_sent == ["api/redrive"]
+    tab.shows("This writes to clicked")
+    click(tab, "Redrive")
+    tab.shows("Redrove 1 message to clicked")
+
+
 def test_letter_of_another_tool_can_only_be_discarded(tab, served, url):
     with RawClient(served.address) as client:
         client.create("sink-dlq")
@@ -312,6 +333,12 @@ def test_reset_of_a_share_group_tells_of_its_finished_records(tab, serve):
     fill(tab, to="latest")
     click(tab, "Preview")
     tab.shows("0\t10\tno change")
+    fill(tab, to="earliest")
+    click(tab, "Preview")
+    tab.shows("reads up to 10 again")
+    click(tab, "Reset")
+    tab.shows("was reset in 1 partition")
+    tab.shows("gets up to 10 finished records again")
     tab.visit("about:blank", "")
     assert "is a share group" in ask(url, "reset-group", group="jobs", topic="jobs", to="current")[1]["error"]
 

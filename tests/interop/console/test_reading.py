@@ -3,7 +3,7 @@
 import itertools
 import json
 
-from support.observed import DEAD, ask, write
+from support.observed import DEAD, ask, shown_places, write
 from support.served import wait_for
 from support.servers.schema_registry import ORDER, TEA
 from support.wire.raw_client import PRODUCE, RawClient, produce_request
@@ -83,9 +83,10 @@ def test_search_decodes_whole_values_and_tells_failures_apart(served, url, regis
         )
         assert (plain, good["text"], good["format"]) == (None, '{"id": 7, "item": "tea"}', "AVRO")
         assert (cut["cut"], cut["text"][:21]) == (True, '{"id": 8, "item": "xx')
-        place = {"topic": "decoded", "partition": 0, "offset": 1, "decoded": True}
-        assert json.loads(ask(url, "value", **place, timestamp=1)[1]["value"]) == {"id": 8, "item": "x" * 2**17}
-        assert "no longer has" in ask(url, "value", **place, timestamp=2)[1]["error"]
+        place = {"topic": "decoded", "places": shown_places(url, "decoded", 1), "decoded": True}
+        assert json.loads(ask(url, "value", **place)[1]["value"]) == {"id": 8, "item": "x" * 2**17}
+        ((_, _, other_identity),) = shown_places(url, "decoded", 0)
+        assert "no longer has" in ask(url, "value", topic="decoded", places=[[0, 1, other_identity]])[1]["error"]
         assert ("does not match" in wrong["error"], wrong["registry_failed"]) == (True, False)
         (found,) = ask(url, "records", topic="decoded", text='"id": 7')[1]["records"]
         assert found["value"].encode() == prefix + TEA

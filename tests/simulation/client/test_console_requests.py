@@ -7,6 +7,7 @@ import time
 import pytest
 from confluent_kafka import Producer
 
+from support.simulated_commands import Commands
 from tautolog.client import positions, sending
 from tautolog.client.admin import groups, topics
 from tautolog.client.cluster import Cluster
@@ -32,6 +33,24 @@ def write(cluster, partition, *values):
 
 def reset(cluster, to, **more):
     return changes.reset_group(cluster, {"visitor": "", "group": "g", "topic": "t", "to": to, **more})["offsets"]
+
+
+def create_again(cluster):
+    with connect(cluster) as link:
+        topics.delete_topics(link, ["t"]).check()
+        topics.create_topic(link, "t", 1, None, {})
+
+
+def follower_of(cluster):
+    """Return a function that polls a new tail."""
+    asked = {"topic": "t"}
+
+    def follow():
+        page = json.loads(json.dumps(records.tail(cluster, None, asked)))
+        asked.update(page)
+        return [record["value"] for record in page["records"]], page["jumps"]
+
+    return follow
 
 
 def committed(cluster):
@@ -67,18 +86,50 @@ def test_reset_goes_to_the_offsets_of_its_preview(world):
 
 @calm
 def test_reset_is_refused_if_its_preview_no_longer_holds(world):
-    cluster = Cluster(world.kafka(1, {"t": 1}).bootstrap, {})
+    kafka = world.kafka(1, {"t": 1})
+    cluster = Cluster(kafka.bootstrap, {})
     write(cluster, 0, *"ab")
     preview = reset(cluster, "latest", dry_run=True)
     reset(cluster, "1")
     with pytest.raises(Failed, match="t:0 has changed since the preview"):
         reset(cluster, "latest", previewed=preview)
     assert committed(cluster) == {("t", 0): 1}
-    with connect(cluster) as link:
-        topics.delete_topics(link, ["t"]).check()
-        topics.create_topic(link, "t", 1, None, {})
-    with pytest.raises(Failed, match="t:0 no longer has offset 2"):
+    preview = reset(cluster, "earliest", dry_run=True)
+    Commands(kafka).ok("topic", "delete-records", "t", "--before", "1")
+    with pytest.raises(Failed, match="t:0 no longer has offset 0"):
+        reset(cluster, "earliest", previewed=preview)
+
+
+@calm
+def test_reset_and_search_do_not_continue_in_another_topic_of_the_same_name(world):
+    cluster = Cluster(world.kafka(1, {"t": 1}).bootstrap, {})
+    write(cluster, 0, *"a" * 60)
+    preview = reset(cluster, "latest", dry_run=True)
+    page = records.search(cluster, None, {"topic": "t"})
+    create_again(cluster)
+    write(cluster, 0, *"b" * 60)
+    with pytest.raises(Failed, match="t was created again"):
         reset(cluster, "latest", previewed=preview)
+    assert committed(cluster) == {}
+    with pytest.raises(Failed, match="t was created again"):
+        records.search(cluster, None, {"topic": "t"} | page)
+
+
+@calm
+def test_tail_tells_of_records_that_were_deleted_between_two_polls(world):
+    kafka = world.kafka(1, {"t": 1})
+    cluster = Cluster(kafka.bootstrap, {})
+    follow = follower_of(cluster)
+    assert follow() == ([], [])
+    write(cluster, 0, *"abcd")
+    Commands(kafka).ok("topic", "delete-records", "t", "--before", "3")
+    assert follow() == (["d"], ["the tail has missed 3 offsets of partition 0, whose records were deleted"])
+    Commands(kafka).ok("topic", "delete-records", "t", "--before", "4")
+    assert follow() == follower_of(cluster)() == ([], [])
+    write(cluster, 0, "missed")
+    create_again(cluster)
+    write(cluster, 0, "new")
+    assert follow() == (["new"], ["topic t was created again, and is followed from its start"])
 
 
 @calm
@@ -88,13 +139,7 @@ def test_tail_shows_no_old_record_of_a_partition_that_returns(world):
     with connect(cluster) as link:
         topics.create_topic(link, "t", 3, 1, {})
     write(cluster, 1, "old")
-    asked = {"topic": "t"}
-
-    def follow():
-        page = json.loads(json.dumps(records.tail(cluster, None, asked)))
-        asked.update(page)
-        return [record["value"] for record in page["records"]], page.get("jumps")
-
+    follow = follower_of(cluster)
     leader = kafka.leader("t", 1)
     leader.stop()
     time.sleep(20)

@@ -15,7 +15,7 @@ from tautolog.client.outcomes import Outcomes, of_partitions
 from tautolog.client.positions import Position
 from tautolog.client.protocol import OFFSET_FETCH, Api
 from tautolog.client.reading import groups, partitions
-from tautolog.client.reading.tails import first_to_read
+from tautolog.client.reading.tails import Offsets, first_to_read
 from tautolog.client.schedule_topics import is_topic_of_schedule
 from tautolog.common.text import count
 from tautolog.core.metadata.names import OFFSETS_TOPIC
@@ -35,6 +35,7 @@ DELETED_AT_ONCE: Final = 100
 CURRENT: Final = Position("current")
 """The committed offset. A reset to it only says what the workers must do."""
 NO_CHOICES: Final = intents.Choices()
+_PREVIEW_AGAIN: Final = "so nothing was changed: preview the reset again"
 
 
 def list_groups(link: Link) -> list[tuple[str, str | None, str | None, str]]:
@@ -85,11 +86,15 @@ def describe(link: Link, name: str) -> dict[str, Any]:
 
 
 class OffsetChange(NamedTuple):
-    """The offset of a group in one partition before and after a reset, and the end of the partition."""
+    """The offset of a group in one partition before and after a reset, and the end of the partition.
+
+    A share group has `finished` at most this many records after its start offset.
+    """
 
     before: int | None
     after: int
     end: int
+    finished: int
 
 
 class Effect(NamedTuple):
@@ -126,7 +131,7 @@ def reset(
     """Move a group without members to a position. The commits tell workers what that means (`intents.py`).
 
     A position such as `latest` moves with each new record. So if the operator has confirmed the result of a dry run,
-    `previewed` has its changes for the `wanted` partitions, and the reset makes exactly those.
+    `previewed` has its changes for the `wanted` partitions, and the reset makes exactly those, or is refused.
     """
     group = _read_empty(link, name)
     before = {} if group is None else group.offsets
@@ -145,13 +150,18 @@ def reset(
     if previewed is not None:
         for partition, end in ends.items():
             _check_preview(partition, previewed[partition], before.get(partition), range(starts[partition], end + 1))
+        if is_share:
+            _check_finished(link, name, previewed, starts, ends)
         offsets = {partition: previewed[partition].after for partition in ends}
     elif position == CURRENT:
         offsets = {partition: before[partition] for partition in ends}
     else:
         offsets = first_to_read(link, position, starts, ends, committed=True)
     _refuse_old_ticks(name, offsets, ends | before)
-    changes = previewed or {at: OffsetChange(before.get(at), offset, ends[at]) for at, offset in offsets.items()}
+    changes = previewed or {
+        at: OffsetChange(before.get(at), offset, ends[at], _finished(group, at, starts[at], ends[at]))
+        for at, offset in offsets.items()
+    }
     moves = {at: intents.NewOffset(offset, offset >= changes[at].end) for at, offset in offsets.items()}
     metadata = {} if group is None else group.metadata
     commits = {partition: intents.Commit(before[partition], text) for partition, text in metadata.items()}
@@ -166,7 +176,7 @@ def reset(
     done = {partition: changes[partition] for partition in outcomes.done}
     if group is None:
         return Reset(done, {}, outcomes, plan.warning)
-    effects = {at: _effect(group, at, offsets[at], starts[at], ends[at]) for at in done if at in before}
+    effects = {at: _effect(group, at, changes[at], starts[at]) for at in done if at in before}
     warning = plan.warning
     if is_share and (repeated := sum(effect.repeated for effect in effects.values())):
         warning = f"the share group {name} gets up to {count(repeated, 'finished record')} again"
@@ -175,23 +185,45 @@ def reset(
 
 def _check_preview(partition: TopicPartition, change: OffsetChange, current: int | None, valid: range) -> None:
     topic, index = partition
-    advice = "so nothing was changed: preview the reset again"
     if current != change.before:
-        raise Failed(f"the offset of the group in {topic}:{index} has changed since the preview, {advice}")
+        raise Failed(f"the offset of the group in {topic}:{index} has changed since the preview, {_PREVIEW_AGAIN}")
     if change.after not in valid and change.after != current:
-        raise Failed(f"{topic}:{index} no longer has offset {change.after}, {advice}")
+        raise Failed(f"{topic}:{index} no longer has offset {change.after}, {_PREVIEW_AGAIN}")
 
 
-def _effect(group: groups.Group, partition: TopicPartition, offset: int, start: int, end: int) -> Effect:
+def _check_finished(
+    link: Link, name: str, previewed: Mapping[TopicPartition, OffsetChange], starts: Offsets, ends: Offsets
+) -> None:
+    """One unfinished record holds the start offset of a share group, however many later ones the group finishes.
+
+    The lags are read again after the `ends`, because a record that arrives between a lag and an end counts as finished.
+    """
+    group = _read_empty(link, name)
+    for partition, end in ends.items():
+        if _finished(group, partition, starts[partition], end) > previewed[partition].finished:
+            topic, index = partition
+            raise Failed(
+                f"the group may have finished more records of {topic}:{index} since the preview, {_PREVIEW_AGAIN}"
+            )
+
+
+def _finished(group: groups.Group | None, partition: TopicPartition, start: int, end: int) -> int:
+    """Count the finished records after a share group's start offset. An older broker tells no lag, so all may be."""
+    if group is None or group.type != "share" or partition not in group.offsets:
+        return 0
+    return max(0, end - max(start, group.offsets[partition]) - group.share_lags.get(partition, 0))
+
+
+def _effect(group: groups.Group, partition: TopicPartition, change: OffsetChange, start: int) -> Effect:
     """A reset also makes a share group forget which records after its start offset are finished."""
+    offset = change.after
     before = max(start, group.offsets[partition])
     repeated = max(0, before - max(start, offset))
     skipped = max(0, offset - before)
     if group.type != "share":
         return Effect(repeated, skipped)
     lag = group.share_lags.get(partition)  # an older broker does not tell it
-    finished = max(0, end - before - (lag or 0))
-    repeated += min(finished, max(0, end - max(before, offset)))
+    repeated += min(change.finished, max(0, change.end - max(before, offset)))
     return Effect(repeated, skipped if lag is None else min(skipped, lag))
 
 

@@ -59,7 +59,7 @@ Ranges = dict[int, tuple[int, int]]
 
 
 class Query(NamedTuple):
-    """A search. A record must pass each filter that is not empty. `left` comes from the last page.
+    """A search. A record must pass each filter that is not empty. `left` and `topic_id` come from the last page.
 
     Its key must contain `key`, and be `exact_key`. Its value must contain `text`. It must have the `header`, with any
     value if that is None. It must be a dead letter whose reason contains `reason`. `has_state` gets the partition and the
@@ -205,7 +205,11 @@ class Search:
         if not leaders:
             raise Failed(f"topic {query.topic} has no partition {query.partition}")
         self.topic_id = metadata.topics[0].topic_id.hex()
-        if self.after is not None and query.topic_id not in {"", self.topic_id}:
+        is_another_topic = query.topic_id not in {"", self.topic_id}
+        if is_another_topic and query.left is not None:
+            raise Failed(f"topic {query.topic} was created again during this search: start it again")
+        if is_another_topic and self.after is not None:
+            self.jumps.append(f"topic {query.topic} was created again, and is followed from its start")
             self.after = {}
             self.unseen.clear()
         written: dict[TopicPartition, int] = {}
@@ -236,13 +240,13 @@ class Search:
             }
             low, high = (first.get(kind, 0), end) if query.left is None else query.left.get(index, (0, 0))
             if self.after is not None:
-                low = max(low, self._first_new(index, self.after.get(index, 0), end))
+                low = max(low, self._first_new(index, self.after.get(index, 0), starts[partition], end))
             low, high = max(low, starts[partition]), min(high, end)
             if low < high:
                 scans[index] = _Scan(index, leader, low, high)
         return scans
 
-    def _first_new(self, index: int, after: int, end: int) -> int:
+    def _first_new(self, index: int, after: int, start: int, end: int) -> int:
         """Return the offset from which the records of a partition are known to be new."""
         if index in self.unseen:
             self.unseen.remove(index)
@@ -251,6 +255,10 @@ class Search:
         if after > end:
             self.jumps.append(f"partition {index} has lost its last records, and is followed from offset {end} on")
             return end
+        if after < start:
+            deleted = count(start - after, "offset")
+            self.jumps.append(f"the tail has missed {deleted} of partition {index}, whose records were deleted")
+            return start
         return after
 
     def _continues(self, scan: _Scan) -> bool:

@@ -8,6 +8,7 @@ const area = (title, name, rows, placeholder) => h("label.wide", title, h("texta
 const choice = (title, name, options) => h("label", title, h("select", { name, required: true },
   options.map(([value, text]) => h("option", { value }, text))));
 const hint = (...text) => h("p.dim.wide", text);
+const warned = (warning, result) => (warning ? h("div", h("p.notice.bad", `Warning: ${warning}.`), result) : result);
 const optional = (text) => (text ? Number(text) : null);
 const PARTITION = { type: "number", min: 0 };
 
@@ -143,14 +144,13 @@ export function resetGroup(group, own, others, isShare) {
     const choices = { later: given.later === "auto" ? "" : given.later, same_ids: given.sent === "same" };
     const body = { group, topic: given.topic, partition: optional(given.partition), to, ...choices };
     if (confirmed) {
-      const { offsets } = await change("reset-group", { ...body, previewed: confirmed });
-      return h("p.notice.good", `The group was reset in ${count(offsets.length, "partition")}.`);
+      const { offsets, warning } = await change("reset-group", { ...body, previewed: confirmed });
+      return warned(warning, h("p.notice.good", `The group was reset in ${count(offsets.length, "partition")}.`));
     }
     const { offsets, warning } = await ask("reset-group", { ...body, dry_run: true });
     if (asked !== JSON.stringify(Object.fromEntries(new FormData(form)))) return h("div"); // the preview is for other values
     arm(offsets);
-    const table = preview(offsets, isShare, given.later === "again");
-    return warning ? h("div", h("p.notice.bad", `Warning: ${warning}.`), table) : table;
+    return warned(warning, preview(offsets, isShare, given.later === "again"));
   });
   form.oninput = () => { arm(null); result.replaceChildren(); };
 }

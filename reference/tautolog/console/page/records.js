@@ -1,6 +1,6 @@
 // The browser for the records of a topic. A dead letter has a `state`, and can be redriven or discarded.
 
-import { ask, sentence } from "./api.js";
+import { ask, change, sentence } from "./api.js";
 import { address, badge, bytes, count, h, link, number } from "./parts.js";
 
 const TOKENS = /"(?:[^"\\]|\\.)*"(?:\s*:)?|\{\s*\}|\[\s*\]|[{}[\],]|[^\s{}[\],]+/g;
@@ -53,6 +53,9 @@ function moment(ms) {
 
 const linkTo = ({ topic, partition, offset }) => link("records", { name: topic, partition, from: "offset", at: offset }, `${topic}:${partition}:${offset}`);
 
+/** Name a record in a request. The console refuses it if another record has taken this offset. */
+const place = ({ partition, offset, identity }) => [partition, offset, identity];
+
 /** The JSON of a key or a value that the console has decoded, or else its bytes. */
 const content = (record, part) => record.decoded[part]?.text || record[part];
 
@@ -62,11 +65,10 @@ function schemaRow([part, { schema, format, error }]) {
 
 /** Copy the whole value. A page has only the start of a large one, so the console then reads it again. */
 async function copyValue(record) {
-  const { topic, partition, offset, timestamp } = record;
   const decoded = Boolean(record.decoded.value?.text);
   const isCut = decoded ? record.decoded.value.cut : record.cut;
   const whole = isCut
-    ? ask("value", { topic, partition, offset, timestamp, decoded }).then(({ value }) => value)
+    ? ask("value", { topic: record.topic, places: [place(record)], decoded }).then(({ value }) => value)
     : Promise.resolve(content(record, "value"));
   // Safari allows a copy only during the click, so the clipboard gets a promise.
   const blob = whole.then((value) => new Blob([value.base64 ?? value], { type: "text/plain" }));
@@ -176,21 +178,22 @@ function searchForm(query, submit) {
 
 export function browser(view, query, write) {
   let search; // the answers for an earlier search are dropped
+  let isChanging = false; // a double click asks only once
   const [list, progress, notice] = [h("div"), h("span", { role: "status" }), h("p.notice", { role: "status" })];
   const say = (tone, text) => Object.assign(notice, { className: `notice ${tone}`, textContent: text });
   const waiting = () => search.records.filter((record) => record.state === "open");
   const readOnly = () => h("span.dim", "Redrive needs ", h("code", "--console-write"));
   const all = write
     ? h("span.actions",
-      h("button.primary", { onclick: () => change(redrive, waiting()) }, "Redrive the open ones shown"),
-      h("button", { onclick: () => change(discard, waiting()) }, "Discard the open ones shown"))
+      h("button.primary", { onclick: () => act(redrive, waiting()) }, "Redrive the open ones shown"),
+      h("button", { onclick: () => act(discard, waiting()) }, "Discard the open ones shown"))
     : readOnly();
   const [more, form] = [h("button", { onclick: () => load(search) }, "Load more"), searchForm(query, start)];
 
   function letterButtons(record) {
     if (!write) return readOnly();
-    const send = h("button.primary", { onclick: () => change(redrive, [record]) });
-    const drop = h("button", { onclick: () => change(discard, [record]) }, "Discard");
+    const send = h("button.primary", { onclick: () => act(redrive, [record]) });
+    const drop = h("button", { onclick: () => act(discard, [record]) }, "Discard");
     record.showButtons = () => {
       send.textContent = redriveVerb(record);
       send.hidden = Boolean(record.foreign);
@@ -221,6 +224,7 @@ export function browser(view, query, write) {
       say("bad", [...mine.gaps, page.error?.message ?? ""].join(" ").trim());
       if (page.error) break;
       mine.records.push(...page.records);
+      mine.body.topic_id = page.topic_id;
       [mine.body.left, mine.searched] = [page.left, mine.searched + page.searched];
       list.append(...page.records.map((record) => row(record, letterButtons)));
       if (page.records.length || !page.left.length) break;
@@ -235,13 +239,16 @@ export function browser(view, query, write) {
   }
 
   /** The letters have one state. The request names it, so a page that is out of date changes nothing. */
-  async function change(action, letters) {
-    const body = { topic: query.name, places: letters.map((letter) => [letter.partition, letter.offset]), state: letters[0].state };
+  async function act(action, letters) {
+    if (isChanging) return;
+    isChanging = true;
+    const body = { topic: query.name, places: letters.map(place), state: letters[0].state };
     try {
       await action(letters, body);
     } catch (error) {
       say("bad", error.message).scrollIntoView({ block: "nearest" });
     }
+    isChanging = false;
     all.hidden = !waiting().length;
   }
 
@@ -256,14 +263,14 @@ export function browser(view, query, write) {
     const warnings = [...notes.slice(0, MAX_NOTES), ...more].map((note) => h("p.notice.warn", `${note}.`));
     if (!(await confirmed("Redrive", letters, stateWarning(letters[0]), effect, warnings))) return;
     say("dim", "Sending…");
-    const { sent } = await ask("redrive", body);
+    const { sent } = await change("redrive", body);
     for (const letter of letters) showState(letter, "redriven");
     say("good", Object.entries(sent).map(([topic, total]) => `Redrove ${count(total, "message")} to ${topic}.`).join(" "));
   }
 
   async function discard(letters, body) {
     if (!(await confirmed("Discard", letters, stateWarning(letters[0]), h("p", "Nothing is deleted, but a redrive of all letters then leaves them out.")))) return;
-    await ask("discard", body);
+    await change("discard", body);
     for (const letter of letters) showState(letter, "discarded");
     say("good", `Discarded ${count(letters.length, "dead letter")}.`);
   }
