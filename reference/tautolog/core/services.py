@@ -196,7 +196,7 @@ class Services(Runtime):
         self.claims = Claims(self.controller, self.metadata, self.object_store, self.tiering.claim, cluster_id)
         self.repairs = Repairs(self, self.metadata, config, self.replicas.partitions, self.replicas.watch)
         self.repairs.stored_below = self.tiering.evidence.permitted
-        self.comparisons = Comparisons(self, self.metadata, self.replicas)
+        self.comparisons = Comparisons(self, self.metadata, self.replicas, self.node_id)
         self.confirmations = Confirmations(self)
         self.scrubber = Scrubber(self, self.metadata, config, self.replicas, self.quorum)
         self.disk = DiskState(self, self.quorum, self.lifecycle, self.replicas, self.tiering)

@@ -159,7 +159,7 @@ def twin_of(name, brokers):
 def errors(world):
     """The reasons for which `cluster health` would fail."""
     problems = [problem for process in world.up.values() for problem in process.broker.problems.now()]
-    texts = [problem.text for problem in problems if SEVERITIES[problem.kind] == "error"]
+    texts = [problem.text for problem in problems if SEVERITIES[problem.kind] != "warning"]
     if world.partition is None or len(world.partition.isr) < len(world.processes):
         texts.append("the partition is offline, or lacks a replica")
     return texts

@@ -18,6 +18,8 @@ A node has one such request in flight, and its partitions take turns.
 
 Some records leave a *doubt*, such as those that the leader has left to the object store. The follower then keeps its
 log, and health says how an operator can have it copied. A doubt is not stored, but neither is any progress after it.
+
+Health passes only after each comparison has ended without a doubt. Neither readiness nor `ok-to-stop` waits for that.
 """
 
 from __future__ import annotations
@@ -50,6 +52,7 @@ from tautolog.core.runtime.problems import OwnProblem, named
 from tautolog.core.runtime.runtime import Runtime
 from tautolog.core.runtime.slices import Work
 from tautolog.protocol.records.batch import batches
+from tautolog.protocol.topic_partition import TopicPartition
 
 PROGRESS_FILE: Final = "compared-to"
 SAMPLED_EPOCHS: Final = 10
@@ -58,7 +61,6 @@ PIECES_PER_SAVE: Final = 256
 FIRST_PAUSE_MS: Final = 50
 MAX_PAUSE_MS: Final = 10_000
 """The pause after a turn that has failed doubles up to this."""
-WARN_AFTER_MS: Final = 10_000
 FEW_KEYS: Final = 1000
 """A comparison with more lone records keeps its turn, so that the keys of many partitions do not fill the memory."""
 
@@ -75,6 +77,10 @@ def _end_of_old_records(partition: Partition) -> int:
     log = partition.log
     first_new = log.epochs.first_from(_recovery_epoch(partition))
     return log.end_offset if first_new is None else min(first_new[1], log.end_offset)
+
+
+def _has_old_records(partition: Partition) -> bool:
+    return bool(_recovery_epoch(partition)) and _end_of_old_records(partition) > partition.log.start_offset
 
 
 class _Doubt(NamedTuple):
@@ -94,7 +100,6 @@ class _Comparison:
     log: Log
     leader_epoch: int
     end_offset: int
-    began_ms: int
     compared_to: dict[str, int] | None = None
     """The offset below which the logs agree, for each `progress_key`. None until the samples agree."""
     offset: int = 0
@@ -143,10 +148,13 @@ class _DifferenceError(Exception):
 class Comparisons:
     """The comparisons of the followers on one broker."""
 
-    def __init__(self, runtime: Runtime, metadata: Metadata, replicas: Replicas) -> None:
+    def __init__(self, runtime: Runtime, metadata: Metadata, replicas: Replicas, node_id: int) -> None:
         self._runtime = runtime
         self._metadata = metadata
         self._replicas = replicas
+        self._node_id = node_id
+        self._ended_in: dict[tuple[bytes, int], int] = {}
+        """By topic id and index, the leader epoch in which a comparison has ended, or has had nothing to compare."""
         self._unfinished: dict[Partition, _Comparison] = {}
         self._due: deque[_Comparison] = deque()
         self._is_busy = False
@@ -171,19 +179,34 @@ class Comparisons:
                 advice = "To copy the partition from its leader, wait until another replica is in sync, stop this "
                 advice += f"broker, move the folder {doubt.log.folder} out of its data directory, and start it. "
                 advice += "Keep the folder, because it may have the only copy of some records."
+                if partition.leads:  # otherwise the next leader may differ from the replicas that are already copied
+                    advice = f"First copy it on each follower that reports this problem. {advice}"
                 yield OwnProblem("replicas-may-differ", text, advice, [key])
-        if slow := list(filter(self._is_slow, self._unfinished.values())):
-            keys = [(comparison.partition.topic, comparison.partition.index) for comparison in slow]
+        if keys := list(self._uncompared()):
             text = f"has not yet compared its records of {named(keys)} with the leader's, as a recovery requires"
-            if slow[0].obstacle:
-                text += f": {slow[0].obstacle}"
-            yield OwnProblem("replicas-not-compared", text, "Wait, because it reads all records once.", keys)
+            blocked = (each for each in self._unfinished.values() if each.obstacle and self._is_current(each))
+            if comparison := next(blocked, None):
+                text += f": {comparison.obstacle}"
+            advice = "It reads all older records once for each leader, so wait: tautolog cluster health --wait 10m"
+            yield OwnProblem("replicas-not-compared", text, advice, keys)
 
-    def _is_slow(self, comparison: _Comparison) -> bool:
-        """The wait for the samples does not count, because they are repeated after each election."""
-        has_begun = comparison.compared_to is not None or bool(comparison.obstacle)
-        is_late = self._runtime.now.monotonic_ms >= comparison.began_ms + WARN_AFTER_MS
-        return has_begun and is_late and self._is_current(comparison)
+    def _uncompared(self) -> Iterator[TopicPartition]:
+        """The replicas whose comparison has not ended in this leader epoch, even if it cannot begin yet.
+
+        A log that is not open, or has no leader, can be in sync a moment later, within the same health check.
+        """
+        node_id = self._node_id
+        for topic in self._metadata.image.topics.values():
+            for index, state in enumerate(topic.partitions):
+                if not state.remote.unknown_below_epoch or node_id not in state.replicas:
+                    continue
+                if state.leader == node_id or len(state.replicas) == 1:
+                    continue
+                if self._ended_in.get((topic.topic_id, index)) == state.leader_epoch:
+                    continue
+                partition = self._replicas.get(topic.name, index)
+                if partition is None or not _recovery_epoch(partition) or _has_old_records(partition):
+                    yield topic.name, index
 
     def _is_open(self, partition: Partition) -> bool:
         return self._replicas.get(partition.topic, partition.index) is partition
@@ -197,13 +220,19 @@ class Comparisons:
 
     def _begin(self, partition: Partition) -> None:
         """This broker has begun to follow a leader."""
-        if _recovery_epoch(partition) and (end_offset := _end_of_old_records(partition)) > partition.log.start_offset:
-            now_ms = self._runtime.now.monotonic_ms
-            comparison = _Comparison(partition, partition.log, partition.leader_epoch, end_offset, now_ms)
+        if _has_old_records(partition):
+            self._ended_in.pop((partition.topic_id, partition.index), None)
+            comparison = _Comparison(partition, partition.log, partition.leader_epoch, _end_of_old_records(partition))
             self._unfinished[partition] = comparison
             self._queue(comparison)
-        else:
-            self._differences.pop(partition, None)
+        elif _recovery_epoch(partition):
+            self._end(partition, has_doubt=False)
+
+    def _end(self, partition: Partition, *, has_doubt: bool) -> None:
+        self._ended_in[partition.topic_id, partition.index] = partition.leader_epoch
+        self._unfinished.pop(partition, None)
+        self._differences.pop(partition, None)
+        if not has_doubt:
             self._doubts.pop(partition, None)
 
     def _queue(self, comparison: _Comparison) -> None:
@@ -288,10 +317,7 @@ class Comparisons:
             if is_complete or comparison.pieces % PIECES_PER_SAVE == 0:
                 comparison.save()
         if is_complete:
-            del self._unfinished[comparison.partition]
-            self._differences.pop(comparison.partition, None)
-            if not comparison.has_doubt:
-                self._doubts.pop(comparison.partition, None)
+            self._end(comparison.partition, has_doubt=comparison.has_doubt)
 
     def _comparing_next_piece(self, comparison: _Comparison) -> Repairing[None]:
         log, lone, remote = comparison.log, comparison.lone, comparison.partition.remote
@@ -351,6 +377,11 @@ class Comparisons:
 
     def _doubt_record(self, comparison: _Comparison, offset: int, why: str) -> None:
         self._doubt(comparison, range(offset, offset + 1), why)
+        if (
+            comparison.compared_to
+        ):  # an operator may replace the logs that it has agreed with by copies of this leader's
+            comparison.compared_to.clear()
+            comparison.save()
 
     def _doubt(self, comparison: _Comparison, offsets: range, why: str) -> None:
         """Keep the doubt that retention ends last."""
@@ -422,8 +453,10 @@ class Comparisons:
         manifest.write()
         replication.reports.expect_loss(partition)
         why = f"leader {partition.leader} {difference.what}, because restored nodes took writes before the recovery"
+        # A log can only be cut, so the batches that agree after the first difference go with it.
+        why += "; it may have some of these records too, so send again only those that the topic lacks"
         if (old_end := _end_of_old_records(partition)) < log.end_offset:
-            why += f"; it has those from offset {old_end} on, too, so do not send them again"
+            why += f"; it has all from offset {old_end} on"
         then = partial(self._follow_again, partition, log.end_offset)
         truncate_and_set_aside(self._runtime, partition, difference.offset, Reason(why), then)
         replication.removed(partition)  # a response in flight must append nothing

@@ -36,8 +36,8 @@ SEVERITIES: Final = {
     "records-set-aside": "error",
     "unacknowledged-set-aside": "warning",
     "replicas-differ": "error",
-    "replicas-may-differ": "warning",
-    "replicas-not-compared": "warning",
+    "replicas-may-differ": "error",
+    "replicas-not-compared": "unknown",
     "replica-lost": "error",
     "records-lost": "error",
     "records-maybe-lost": "warning",
@@ -68,7 +68,7 @@ SEVERITIES: Final = {
     "remote-backlog": "warning",
     "remote-backlog-full": "error",
 }
-"""Each kind is an "error" or a "warning". `docs/how-to/runbook.md` has their remedies."""
+"""Each kind is an "error", "unknown" or a "warning". Only warnings pass health. The runbook has the remedies."""
 OF_CERTIFICATES: Final = frozenset(kind for kind in SEVERITIES if kind.startswith("certificate-"))
 NOT_LOADED: Final = "certificate-not-loaded"
 """The kind for TLS files that would stop the node's next start."""

@@ -11,6 +11,9 @@ from support.clusters.missing_files import errors
 from support.clusters.modelled_cluster import WITH_STORE, ModelledCluster
 from support.sizes import seeds, size
 from support.storage.logs import compact_some
+from tautolog.client import health
+from tautolog.client.admin import stopping
+from tautolog.client.reading.own_problems import Reported
 from tautolog.core.controller.recovery import ClusterRecovery
 from tautolog.core.log.corruption import aside
 from tautolog.core.log.segments.segment import MAX_OFFSET
@@ -19,6 +22,7 @@ from tautolog.core.quorum import notes
 from tautolog.core.repair import comparing, copies, lone_records
 from tautolog.core.runtime.ports import StorageError
 from tautolog.core.runtime.runtime import Runtime
+from tautolog.net.monitor.health import why_not_ready
 from tautolog.protocol.messages.elect_leaders import ElectLeadersRequest
 from tautolog.protocol.records.control import ControlType
 from tautolog.protocol.records.record import batch_records, build
@@ -117,6 +121,27 @@ class Histories(ModelledCluster):
     def all_kinds(self):
         return set().union(*map(self.kinds, self.processes))
 
+    def reported(self):
+        """The problems of the running brokers, as a client gets them."""
+        return [
+            Reported(node_id, **problem)
+            for node_id, process in self.up.items()
+            for problem in json.loads(process.broker.problems.as_json())
+        ]
+
+    @property
+    def passes_health(self):
+        """Whether no broker reports a problem that fails `cluster health`."""
+        return health.is_healthy(health.of_reported(self.reported()))
+
+    def check_that_restarts_are_not_held_up(self):
+        """Neither `ok-to-stop` nor a readiness probe depends on the comparison."""
+        assert not [
+            *stopping.of_certificates(self.reported(), self.up),
+            *stopping.of_missing_files(self.reported(), self.up),
+        ]
+        assert not any(why_not_ready(process.broker) for process in self.up.values())
+
     def follow_advice(self, node_id):
         """Copy the partition as `replicas-may-differ` says."""
         (problem,) = (p for p in self.processes[node_id].broker.problems.now() if p.kind == "replicas-may-differ")
@@ -130,7 +155,7 @@ class Histories(ModelledCluster):
             disk.sync_all()
 
         self.restart(node_id, meanwhile=move_folder)
-        self.run(2 * comparing.WARN_AFTER_MS)
+        self.run(2 * comparing.MAX_PAUSE_MS)
 
     def set_aside(self, node_id):
         disk = self.processes[node_id].disk
@@ -273,11 +298,13 @@ def test_health_says_how_to_copy_records_that_the_leader_has_left_to_the_store()
     assert world.all_kinds() == world.kinds(3) == {"replicas-may-differ"}
     world.restart(3)
     assert world.run(20_000, lambda: world.kinds(3) == {"replicas-may-differ"})
+    assert not world.passes_health
     world.follow_advice(3)
     assert (world.words(3), len(world.partition.isr), world.all_kinds()) == (["n=1"], 3, set())
 
 
-def test_health_says_how_to_copy_a_record_that_one_replica_lacks_without_compaction():
+def with_lone_record_and_no_compaction():
+    """Node 1 leads, and only node 3 has the key `gone`."""
     world = Histories(**COMPACTED).split(*HIDDEN["a key"])
     world.holds_repairs = True
     world.recover().elect(1)
@@ -288,9 +315,55 @@ def test_health_says_how_to_copy_a_record_that_one_replica_lacks_without_compact
     world.holds_repairs = False
     world.run(20_000)
     assert "gone" in world.table(3)
+    return world
+
+
+def test_health_fails_until_a_record_that_one_replica_lacks_without_compaction_is_copied():
+    world = with_lone_record_and_no_compaction()
     assert world.all_kinds() == world.kinds(3) == {"replicas-may-differ"}
+    assert not world.passes_health
+    world.check_that_restarts_are_not_held_up()
     world.follow_advice(3)
     assert (world.words(3), len(world.partition.isr), world.all_kinds()) == (world.words(1), 3, set())
+    assert world.passes_health
+
+
+def test_advice_ends_the_doubts_of_all_replicas_after_the_one_with_a_lone_record_has_become_the_leader():
+    world = with_lone_record_and_no_compaction()
+    world.elect(3)
+    world.run(20_000)
+    advice = {report.node_id: report.advice for report in world.reported() if report.kind == "replicas-may-differ"}
+    assert [advice[node_id].startswith("First copy it on each follower") for node_id in (1, 2, 3)] == [
+        False,
+        False,
+        True,
+    ]
+    for node_id in (1, 2, 3):
+        world.follow_advice(node_id)
+    for node_id in world.processes:
+        world.elect(node_id)
+        world.run(1000)
+        assert world.passes_health
+        assert "gone" in world.table(node_id)
+
+
+def test_doubt_outlasts_an_earlier_agreement_with_a_replica_that_was_copied_since():
+    world = with_lone_record_and_no_compaction()
+    world.elect(3)
+    world.run(20_000)
+    world.follow_advice(1)
+    world.restart(1)  # it now stores that it agrees with node 3
+    world.run(5000)
+    world.elect(2)
+    world.follow_advice(3)
+    world.restart(2)
+    world.elect(3)
+    world.run(20_000)
+    assert ["gone" in world.table(node_id) for node_id in (1, 2, 3)] == [True, False, False]
+    assert world.kinds(1) == {"replicas-may-differ"}
+    world.follow_advice(1)
+    world.follow_advice(3)
+    assert world.passes_health
 
 
 @pytest.mark.parametrize("max_keys", [1, lone_records.MAX_KEYS])
@@ -309,7 +382,7 @@ def test_replicas_that_differ_only_by_their_compaction_raise_no_alarm(max_keys, 
     world.recover()
     for node_id in world.processes:
         world.elect(node_id)
-        world.run(comparing.WARN_AFTER_MS)
+        world.run(comparing.MAX_PAUSE_MS)
         assert not set().union(*map(world.kinds, world.processes))
     assert world.requests_for_copies
 
@@ -364,15 +437,46 @@ def test_all_records_are_compared_once_for_each_leader_and_never_without_a_recov
     assert world.requests_for_copies == 1  # the sample
 
 
-def test_health_warns_while_the_comparison_cannot_end():
+@pytest.mark.parametrize("seed", seeds(2, 20))
+def test_health_passes_at_no_step_between_the_recovery_and_the_end_of_a_difference(seed, monkeypatch):
+    """The ISR must not be the only evidence, because `cluster health` reads it again after the brokers' problems."""
+    monkeypatch.setattr(comparing, "MOST_BYTES", 1)
+    world = Histories(seed).split(*SPLITS["one batch amid equal ones"])
+    world.stop_all()
+    verdicts = set()
+
+    def check_health(_):
+        if len(world.up) == 3 and not any(why_not_ready(process.broker) for process in world.up.values()):
+            verdicts.add(world.passes_health)
+
+    world.on_step = check_health
+    world.recover().run(5000)
+    assert verdicts == {False}
+    assert world.all_kinds() == {"records-set-aside"}
+
+
+def test_health_is_unknown_until_the_comparison_has_ended():
     world = Histories()
     world.write_all("a=0")
     world.holds_repairs = True
-    world.recover().run(2 * comparing.WARN_AFTER_MS)
-    follower = next(node_id for node_id in world.processes if node_id != world.partition.node_id)
-    assert "replicas-not-compared" in world.kinds(follower)
+    world.recover()
+    assert not world.run(2 * comparing.MAX_PAUSE_MS, lambda: world.passes_health)
+    assert world.all_kinds() == {"replicas-not-compared"}
+    assert {report.severity for report in world.reported()} == {health.Severity.UNKNOWN, health.Severity.WARNING}
+    world.check_that_restarts_are_not_held_up()
     world.holds_repairs = False
-    assert world.run(2 * comparing.MAX_PAUSE_MS, lambda: "replicas-not-compared" not in world.kinds(follower))
+    assert world.run(2 * comparing.MAX_PAUSE_MS, lambda: world.passes_health)
+
+
+def test_no_step_of_a_cluster_without_a_recovery_waits_for_a_comparison():
+    world = Histories()
+    world.write_all("a=0")
+    kinds = set()
+    world.on_step = lambda _: kinds.update(report.kind for report in world.reported())
+    for node_id in world.processes:
+        world.restart(node_id)
+        world.elect(node_id)
+    assert "replicas-not-compared" not in kinds
 
 
 def with_undiscovered_difference(seed=1):
@@ -390,7 +494,21 @@ def test_health_says_which_of_the_records_that_are_set_aside_must_not_be_sent_ag
     world = with_undiscovered_difference()
     world.run(20_000)
     assert world.set_aside(3) == ["d=1", "n=1"]
-    assert "it has those from offset 4 on, too, so do not send them again" in " ".join(world.problems(3))
+    assert "only those that the topic lacks; it has all from offset 4 on" in " ".join(world.problems(3))
+
+
+def test_health_says_that_the_leader_may_have_older_records_that_are_set_aside_too():
+    world = Histories(**COMPACTED).split(*HIDDEN["a key"])
+    world.holds_repairs = True
+    world.recover().elect(1)
+    world.compact(1)
+    world.holds_repairs = False
+    world.run(30_000)
+    assert world.set_aside(3) == ["gone=1", "x=1"]
+    assert "x=1" in world.words(1)
+    assert "it may have some of these records too, so send again only those that the topic lacks" in " ".join(
+        world.problems(3)
+    )
 
 
 def test_health_fails_and_nothing_is_truncated_while_the_records_cannot_be_set_aside(monkeypatch):
