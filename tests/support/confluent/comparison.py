@@ -98,9 +98,9 @@ class Simulated:
         time.sleep(0.3)
         node = consumer._tautolog_client.node
         position = None if node.group.awaited else node._fetcher.positions.get((topic, 0))
-        self.facts.append(
-            [node.group.announced, position and position.fetch_offset, node.settings["enable.partition.eof"]]
-        )
+        fetch_offset = position and position.fetch_offset
+        has_failed_reset = (topic, 0) in node.assigned and node.partitions[topic, 0].start is None
+        self.facts.append([node.group.announced, fetch_offset, node.settings["enable.partition.eof"], has_failed_reset])
 
     def settle_producer(self, producer, topic):
         time.sleep(0.3)
@@ -154,7 +154,7 @@ class Real:
         time.sleep(self.max_poll_interval_ms / 1000)
 
     def settle_consumer(self, consumer, topic):
-        announced, fetch_offset, reports_end = self._facts.popleft()
+        announced, fetch_offset, reports_end, has_failed_reset = self._facts.popleft()
 
         def began():
             return len(re.findall(r"main#.*delegating .* to application on", self._log.read_text(encoding="utf-8")))
@@ -168,6 +168,16 @@ class Real:
             start, line = self._log.stat().st_size, f"Fetch topic {topic} [0] at offset {fetch_offset} ".encode()
             if not self._until(lambda: self._log.read_bytes().count(line, start) > reports_end):
                 self.see(f"no fetch at offset {fetch_offset}")
+        # Without a fetch to wait for, the next step must still not overtake the response that a seek has caused.
+        elif has_failed_reset:
+            if not self._until(lambda: self._last(topic, r"(-> active|\) to offset INVALID)").endswith("INVALID")):
+                self.see("no reset has failed")
+        elif not self._until(lambda: not self._last(topic, r"fetch state \S+ -> (\S+)").startswith("offset-")):
+            self.see("the search for an offset does not end")
+
+    def _last(self, topic, pattern):
+        """The group of the last match in the log's lines about partition 0, or an empty text."""
+        return ["", *re.findall(rf"{topic} \[0\].*{pattern}", self._log.read_text(encoding="utf-8"))][-1]
 
     def settle_producer(self, producer, topic):
         length, has_metadata, has_announced = self._facts.popleft()

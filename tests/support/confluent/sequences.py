@@ -13,7 +13,9 @@ import os
 import signal
 import threading
 import time
+import warnings
 from functools import cached_property
+from pathlib import Path
 
 import confluent_kafka
 import confluent_kafka.admin
@@ -396,7 +398,11 @@ class Producing(Player):
         )
 
     def end(self):
-        self.call("close", self.producer.close)
+        with warnings.catch_warnings(record=True) as caught:
+            warnings.simplefilter("always", RuntimeWarning)  # as an error, it makes the library raise `SystemError`
+            self.call("close", self.producer.close)
+        for one in caught:
+            self.see("warning", one.category.__name__, str(one.message).partition(":")[0], Path(one.filename).name)
         self.see("topic", self.side.eventually(self.read))
         self.see("committed", self.reader.committed([self.at()], PATIENCE_S))
         self.reader.close()

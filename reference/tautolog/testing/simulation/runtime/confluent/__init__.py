@@ -22,7 +22,8 @@ These rules of librdkafka surprise applications, so the clients follow them:
 * `consume` runs callbacks in the middle of a batch, and an error such as `_MAX_POLL_EXCEEDED` can be at any place in it.
 * Only one thread at a time is in the methods of a consumer. So `store_offsets` can wait for many polls in a row on an idle topic.
 * With an eager assignor, `close` does not commit the stored offsets if a rebalance has begun since the last `poll`.
-* A producer that was fenced has a fatal error. So has one whose transaction timed out.
+* A producer that was fenced has a fatal error. So has one whose transaction timed out. `close` raises
+  the error if no poll has raised it yet, and otherwise gives a `RuntimeWarning`.
 
 librdkafka decides what is right. `tests/support/confluent/` has sequences and scenarios that must show the same with both.
 These differences remain, so the sequences leave them out:
@@ -42,6 +43,9 @@ These differences remain, so the sequences leave them out:
 | a rebalance callback calls the wrong kind of `assign`, or `assign` is called outside of it while a rebalance waits | can stop the rebalance, or end it early | goes on with the rebalance after the callback |
 | partitions are lost, with an older version such as 2.14 | tries to commit their stored offsets, and `on_commit` gets `UNKNOWN_MEMBER_ID` | does not try it, as 2.16 |
 | `flush` meets a fatal error before delivery reports | can raise `SystemError` | raises the fatal error |
+| a filter turns the warning of `close` into an error | raises `SystemError` from the `RuntimeWarning` | raises the `RuntimeWarning` |
+| `close` raises at the end of `with Producer(...)` | raises `SystemError` from that exception | raises that exception |
+| a partition is revoked while `seek` looks for its beginning or end | can restart it, so that the next `seek` succeeds | stops it, and the next `seek` raises `_STATE` |
 | the reports of purged records | are in any order, and `len(producer)` can count more events | are in the order of `produce` |
 | the broker refuses a batch | reports offsets from 0 on for all but its first record | reports no offset |
 | lingering records exceed `message.max.bytes` | waits for `linger.ms` or `batch.size` | sends the full batch |

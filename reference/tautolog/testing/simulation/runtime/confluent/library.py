@@ -17,3 +17,5 @@ CONSUMES_IN_CHUNKS: Final = (2, 13) <= _VERSION < (2, 15, 1)
 """Whether `consume` does so, too. It then returns after the first chunk that has a message."""
 SERIALIZES_CONSUMERS: Final = _VERSION >= (2, 16)
 """Whether only one thread at a time can be in the methods of a consumer."""
+WARNS_OF_FAILED_ABORT: Final = _VERSION >= (2, 16)
+"""Whether `Producer.close` warns if it cannot abort the transaction."""

@@ -5,8 +5,8 @@ from __future__ import annotations
 import json
 import math
 import operator
+import warnings
 from collections.abc import Callable
-from contextlib import suppress
 from typing import Any, Final
 
 from confluent_kafka import TIMESTAMP_CREATE_TIME, KafkaError, KafkaException, Message
@@ -26,6 +26,7 @@ Callback = Callable[[KafkaError | None, Message], object]
 
 _NOT_GIVEN: Final[Any] = object()
 """The library ignores `on_delivery` if `callback` is given, even as None."""
+_NO_TRANSACTION: Final = (KafkaError._STATE, KafkaError._NOT_CONFIGURED)
 
 
 class Producer(Client):
@@ -44,7 +45,7 @@ class Producer(Client):
         return True
 
     def __exit__(self, *_: object) -> None:
-        self.close()
+        self._close()
 
     def produce(
         self,
@@ -140,15 +141,25 @@ class Producer(Client):
 
     def close(self) -> bool:
         """Abort the open transaction, flush, and end the client."""
-        if self._background is not None:
-            with Call(self.background, self.settings["transaction.timeout.ms"] / 1000) as aborting:
-                if self.node.state in {"InTransaction", "AbortableError"}:
-                    with suppress(KafkaException):
-                        self._perform(aborting, "abort_transaction")
-                with Call(self.background, math.inf) as flushing:
-                    self._flush(flushing)
-                    self._stop()
+        self._close()
         return True
+
+    def _close(self) -> None:
+        if self._background is None:
+            return
+        reason = None
+        with Call(self.background, self.settings["transaction.timeout.ms"] / 1000) as aborting:
+            try:
+                self._perform(aborting, "abort_transaction")
+            except KafkaException as error:
+                if error.args[0].code() not in _NO_TRANSACTION:
+                    reason = error.args[0].str()
+            with Call(self.background, math.inf) as flushing:
+                self._flush(flushing)
+                self._stop()
+        if reason is not None and library.WARNS_OF_FAILED_ABORT:
+            text = f"Producer abort_transaction failed during close: {reason}"
+            warnings.warn(text, RuntimeWarning, stacklevel=4)  # the application, which calls through `installation`
 
     # transactions
 
