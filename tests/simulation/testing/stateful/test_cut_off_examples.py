@@ -16,7 +16,7 @@ from tautolog.testing.stateful.checks import inspection
 
 pytestmark = pytest.mark.slow
 ONE = SimulatedKafka(1)
-OPTIONS = settings(database=None, max_examples=3, derandomize=True, suppress_health_check=list(HealthCheck))
+OPTIONS = settings(database=None, max_examples=3, suppress_health_check=list(HealthCheck))
 
 
 @pytest.fixture(autouse=True)
