@@ -122,6 +122,7 @@ class Broker(TieredBroker):
         self.run(1500)
         assert self.log.start_offset == 0, "the start of a log that may have another history"
         self.configure(local_retention_bytes=-1)
+        self.disk.sync_all()  # no election is recorded here, so only the checkpoint says that the records are committed
 
     def _continue(self, leader_start, start, *, leads, may_crash):
         def unfinished():
