@@ -129,7 +129,12 @@ def _quorum(node: Any, _: Stream) -> Question:
         return [(part.leader_id, part.leader_epoch, voter.replica_id) for voter in part.current_voters]
 
     def known() -> list[tuple[int, int, int]] | None:
-        return node.quorum.leader and [(node.node_id, node.quorum.epoch, voter) for voter in node.quorum.voters.ids]
+        """A voter whose disk is being replaced stays listed, while the others are a majority."""
+        voters = node.quorum.voters
+        if not node.quorum.leader or (voters.vacant and node.quorum.high_watermark < node.quorum.log.end_offset):
+            return None  # another vacancy may count until its end is committed
+        listed = {*voters.ids, *voters.vacant} if len(voters.vacant) < len(voters.ids) else voters.ids
+        return [(node.node_id, node.quorum.epoch, voter) for voter in listed]
 
     return Question(quorum.DescribeQuorumRequest([topic]), said, known)
 
