@@ -108,8 +108,9 @@ class Broker(TieredBroker):
         self._continue(leader_start, end if restarts else 0, leads=leads, may_crash=not lost)
         data |= lost
         is_last_copy = restarts and any(key < keys.before(self.folder, own_end) for key in lost)
-        # A power cut before the truncation leaves a second copy.
-        cuts = [*{(entry.first_offset, entry.end_offset) for entry in aside.entries(self.disk)}]
+        # A power cut before the end of the truncation leaves a second copy of what the log still had.
+        copies = sorted((entry.first_offset, entry.end_offset) for entry in aside.entries(self.disk))
+        cuts = list(dict(copies).items())
         expected = [(remote.segments[0].end_offset, own_end)] if diverges else []
         assert cuts == ([(0, own_end)] if is_last_copy else expected), "the offsets that are set aside"
         self._check_log(end, leads=leads)
