@@ -100,6 +100,7 @@ class Fuzz:
             except SyncFailed:
                 self.counts["failed syncs"] += 1
                 has_failed = True  # the bytes that it has dropped are visible until the next power cut
+            has_failed |= bool(self.system.dropped)  # the process may have ended before it raised the error
             self.counts["waits"] += getattr(self.storage, "waits", 0)
             self.system.end_process()
             if self.random.random() < 0.65:
