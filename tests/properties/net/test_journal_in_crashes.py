@@ -28,6 +28,11 @@ def test_no_crash_takes_synced_bytes_or_brings_foreign_ones():
     assert all(counts[name] for name in reached), counts
 
 
+def test_power_cut_in_a_replay_after_a_kill_tears_no_synced_bytes():
+    """In this seed, the replay writes an entry that is only in the page cache over bytes that are durable."""
+    assert Fuzz(590088642).run()["crashes in a start"]
+
+
 @pytest.mark.slow
 def test_storage_without_a_journal_passes_the_same_search():
     for seed in seeds(30, 1000):

@@ -63,6 +63,8 @@ def _fits(present: bytes, data: bytes) -> bool:
 def replay(root: Path, system: System, threads: SyncThreads) -> None:
     """Make each entry durable in its own file. Raises `OSError` and `SyncFailed`."""
     by_path = read_journal(root, system)
+    if by_path:  # a power cut may tear what a replay writes, so the next replay must find the same entries
+        threads.sync(f"{root}/{name}" for name in JOURNAL_FILES)
     for path, entries in by_path.items():
         with suppress(FileNotFoundError), closing(_File(system, f"{root}/{path}", os.O_RDWR)) as file:
             # Equal bytes are written, too: after a failed sync, the page cache has them, but no sync writes them.
