@@ -28,8 +28,8 @@ def health(*, cluster: Cluster, seconds: float, as_json: bool) -> int:
     """List the cluster's problems and how to fix them.
 
     The exit code is 0 only if there is a controller, every broker is running, every voter's vote counts, no broker reports an error,
-    and every partition has a leader and all replicas in sync. The exit code is 2 if the user lacks permission for some of the checks.
-    Warnings do not affect the exit code.
+    and every partition has a leader and all replicas in sync. The exit code is 2 if the user lacks permission for some
+    of the checks, or while replicas are compared after a recovery. Warnings do not affect the exit code.
     """
     with printing.status() as status:
         found = client_health.wait(cluster, seconds, lambda earlier: status(f"waiting: {earlier[0].text}"))

@@ -377,9 +377,8 @@ class Comparisons:
 
     def _doubt_record(self, comparison: _Comparison, offset: int, why: str) -> None:
         self._doubt(comparison, range(offset, offset + 1), why)
-        if (
-            comparison.compared_to
-        ):  # an operator may replace the logs that it has agreed with by copies of this leader's
+        # An operator may replace the logs that it has agreed with by copies of this leader's.
+        if comparison.compared_to:
             comparison.compared_to.clear()
             comparison.save()
 
