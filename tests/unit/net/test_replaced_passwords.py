@@ -168,14 +168,15 @@ def test_disconnect_ends_the_earlier_logins_of_each_mechanism_although_another_c
     assert broker.open_after(0) == [other, new]
 
 
+@pytest.mark.parametrize("half_closes", [False, True])
 @pytest.mark.parametrize("cause", ["hour", "disconnect", "expiry"])
-def test_producer_gets_the_response_to_each_stored_record_before_its_connection_ends(cause, monkeypatch):
+def test_producer_gets_the_response_to_each_stored_record_before_its_connection_ends(cause, half_closes, monkeypatch):
     """Otherwise a producer without idempotence, as librdkafka is by default, would repeat the record."""
     broker = Logins()
     broker.create("orders", 1)
     client = broker.log_in("ann", "old")
     connection, transport = client.connection, client._transport
-    transport.write_eof = lambda: transport.writes.append("end")
+    transport.write_eof = transport.close = lambda: transport.writes.append("end")
     if cause != "expiry":
         broker.change(upsertion("ann", "new") if cause == "hour" else disconnecting("ann", "new"))
 
@@ -192,6 +193,8 @@ def test_producer_gets_the_response_to_each_stored_record_before_its_connection_
         broker.open_after(1000 if cause == "expiry" else 60)
         produce()
     assert "login-refused" in broker.audit[-1]
+    if half_closes:
+        assert connection.eof_received(), "asyncio would close the connection"
     assert transport.writes == []
     for effect in held:
         broker.carry_out(effect)

@@ -244,7 +244,7 @@ class SecureConnection(CheckedConnection):
 
     def close(self) -> None:
         """End TLS, and then the connection."""
-        if self._state is State.OPEN:
+        if self._state in {State.OPEN, State.DRAINING}:
             self._after_writes(self._end_tls)
         super().close()
 
