@@ -63,7 +63,9 @@ def _fits(present: bytes, data: bytes) -> bool:
 def replay(root: Path, system: System, threads: SyncThreads) -> None:
     """Make each entry durable in its own file. Raises `OSError` and `SyncFailed`."""
     by_path = read_journal(root, system)
-    if by_path:  # a power cut may tear what a replay writes, so the next replay must find the same entries
+    # A power cut may tear what a replay writes, so the next replay must find the same entries. This sync cannot ensure
+    # that for entries which a failed sync has dropped.
+    if by_path:
         threads.sync(f"{root}/{name}" for name in JOURNAL_FILES)
     for path, entries in by_path.items():
         with suppress(FileNotFoundError), closing(_File(system, f"{root}/{path}", os.O_RDWR)) as file:
