@@ -73,8 +73,6 @@ class Producer:
     current_txn_first_offset: int = NO_OFFSET
     encoded: tuple[bytes, bytes] | None = None
     """The result of `encode`, kept until the state changes, so that a snapshot encodes only the producers that were active."""
-    earlier_epochs_end: int = 0
-    """The offset after its last batch of an earlier epoch. A snapshot lacks it, and 0 means unknown."""
 
     @property
     def last_sequence(self) -> int:
@@ -264,9 +262,7 @@ class ProducerStates:
         known.encoded = None
         if known.epoch != batch.producer_epoch:
             known.epoch = batch.producer_epoch
-            if known.batches:
-                known.earlier_epochs_end = known.batches[-1].last_offset + 1
-                known.batches.clear()
+            known.batches.clear()
         return known
 
     def expiring(self, expiry: Expiry, expiration_ms: int) -> Work:
@@ -389,8 +385,7 @@ class ProducerStates:
             return
         if gap_end := max((gap.stop for gap in self.gaps if gap.stop <= start_offset), default=0):
             for known in list(self.producers.values()):
-                wrote_after_gap = known.earlier_epochs_end > gap_end or not _is_outdated(known.batches, gap_end)
-                if known.producer_id not in self._open and not wrote_after_gap:
+                if known.producer_id not in self._open and _is_outdated(known.batches, gap_end):
                     del self.producers[known.producer_id]
             self.uncertain = [entry for entry in self.uncertain if entry.end_offset > gap_end]
             self.changed = True
