@@ -79,6 +79,8 @@ def _forget_deleted(one: ProducerStates, other: ProducerStates, start: int) -> N
         found = [states.producers[key] for states in pair if key in states.producers]
         for known in found:
             known.batches = [batch._replace(timestamp=-1) for batch in known.batches if batch.last_offset >= start]
+            if known.earlier_end <= start:
+                known.earlier_end = 0
             if key in old or any(each.coordinator_epoch < 0 for each in found):
                 known.coordinator_epoch = -1
             if key in old:

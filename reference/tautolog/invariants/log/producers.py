@@ -29,6 +29,11 @@ def _may_be_in_gap(replica: Replica, last: Entry) -> bool:
     return all(batch.is_control for batch in batches if batch.producer_id == last.batch.producer_id)
 
 
+def _lacks_batches_between(replica: Replica, earlier: Entry, entry: Entry) -> bool:
+    """Whether the batch that comes before `entry` for its producer may be a damaged one, which the copy lacks."""
+    return replica.has_losses and any(replica.at(offset) is None for offset in range(earlier.end, entry.base))
+
+
 class Sequences(Rule):
     """Compares each batch with the last one of its producer in the log."""
 
@@ -38,8 +43,8 @@ class Sequences(Rule):
         last = _last_batches(replica, self.observer.nodes.values()).get(batch.producer_id)
         if last is None or not self._is_known(replica, last):
             return
-        if replica.has_losses and any(replica.at(offset) is None for offset in range(last.end, entry.base)):
-            return  # the last batch of this producer may be a damaged one, which the copy lacks
+        if _lacks_batches_between(replica, last, entry):
+            return
         what = f"producer {batch.producer_id} appends offset {entry.base} in epoch {batch.producer_epoch}"
         if batch.producer_epoch < last.batch.producer_epoch:
             replica.fail(f"{what}, after epoch {last.batch.producer_epoch}", Guarantee.FENCED_PRODUCER)
@@ -60,7 +65,8 @@ class Sequences(Rule):
             other = earlier.batch
             if other.producer_id == batch.producer_id and not other.is_control:
                 expected = other.last_sequence + 1 & MAX_SEQUENCE if other.producer_epoch == batch.producer_epoch else 0
-                if batch.base_sequence != expected and self._is_known(replica, earlier):
+                is_wrong = batch.base_sequence != expected and not _lacks_batches_between(replica, earlier, entry)
+                if is_wrong and self._is_known(replica, earlier):
                     text = (
                         f"producer {batch.producer_id} appends offset {entry.base} with sequence {batch.base_sequence}"
                     )

@@ -287,15 +287,17 @@ def test_snapshots_of_a_lost_end_are_durably_gone_before_other_records_get_their
 class TwoHistories:
     """A sole replica has given up its records from `border` on, and has new ones there. `backup` has the old files."""
 
-    def __init__(self, random, new_count, rolls):
+    def __init__(self, random, new_count, rolls, *, rolls_alike=False):
         self.world = world = ModelledCluster(1, 1)
         self.files = files = Files(world)
-        self._write(b"old", 16, lambda offset: offset % 4 == 3)
+        self._write(b"old", 16, rolls if rolls_alike else lambda offset: offset % 4 == 3)
         files.restart()
         self.backup = files.copy(files.ending_with(".log", *DERIVED.values()))
         self.border = random.choice([4, 8, 12])
         files.restart(lambda: files.take(self.from_offset(self.border)))
         give_up(world)
+        if rolls_alike:
+            world.roll(1)
         self._write(b"new", new_count, rolls)
         self.end_offset = self.border + new_count
 
@@ -419,11 +421,13 @@ def test_records_that_were_given_up_return_as_long_as_no_new_record_has_their_of
     assert (log.served(), errors(log.world)) == (dict.fromkeys(range(17), b"old"), [])
 
 
+@pytest.mark.parametrize("new_batches", [1, 4])
 @pytest.mark.parametrize("lost", [(), ("checkpoint", "epochs")], ids=["epochs", "neighbours"])
-def test_older_epochs_show_another_history_without_the_manifest(lost):
-    log = TwoHistories(Random(1), 12, lambda offset: offset % 4 == 3)
+def test_older_epochs_show_another_history_without_the_manifest(lost, new_batches):
+    """The file before the old one has `new_batches`."""
+    log = TwoHistories(Random(1), 12, lambda offset: offset % 4 == 3 or offset == 3 + new_batches, rolls_alike=True)
     files = log.files
-    path = files.segment(log.border + 4)
+    path = files.segment(log.border + new_batches)
     moved = {}
 
     def lose():
@@ -485,4 +489,35 @@ def test_file_of_the_epochs_alone_sets_no_segment_with_one_batch_aside():
     files.restart(lambda: files.disk.rot(path, position, 4))  # the new epoch seems to begin at offset 2
     assert world.run(10_000, lambda: errors(world))
     files.restart()
+    assert not list(aside.entries(files.disk))
+
+
+@pytest.mark.parametrize("offset", [0, 1])
+def test_flipped_bit_that_raises_the_epoch_of_a_single_batch_does_not_set_its_file_aside(offset):
+    world = ModelledCluster(1, 1, log_scrub_bytes_per_second=1 << 20, log_scrub_interval_ms=500)
+    files = Files(world)
+    for _ in range(5):
+        world.append()
+        world.roll(1)
+    world.flip(1, offset, byte=13)
+    world.flip(1, 3)
+    assert world.run(10_000, lambda: errors(world))  # the next start compares the epochs of the damaged files
+    world.run(10_000)
+    files.restart()
+    assert not list(aside.entries(files.disk))
+
+
+def test_flipped_bit_in_the_epoch_of_a_single_batch_does_not_set_the_file_before_it_aside():
+    world = ModelledCluster(1, 1)
+    files, moved = Files(world), {}
+    files.restart()
+    for offset in range(6):
+        world.append()
+        if offset >= 2:
+            world.roll(1)
+    world.run(1500)
+    files.restart(lambda: moved.update(files.take([files.segment(0)])))
+    epoch = world.written[3].epoch
+    world.flip(1, 3, byte=15, mask=epoch & -epoch)
+    files.restart(lambda: files.put(moved))
     assert not list(aside.entries(files.disk))

@@ -56,6 +56,25 @@ def test_unknown_producer_is_added_only_with_a_batch_and_without_an_open_transac
     assert {producer_id: known.last_sequence for producer_id, known in own.producers.items()} == {7: 1, 8: 0}
 
 
+@pytest.mark.parametrize("restarts", [False, True])
+@pytest.mark.parametrize(("offset", "error"), [(5, NONE), (20, STALE)])
+def test_deleted_gap_takes_the_new_epoch_of_a_producer_only_if_it_may_have_written_there(offset, error, restarts):
+    known = ProducerStates()
+    if offset > 10:
+        known.skip(range(10, 20))
+    known.update(batch(0, offset=offset, transactional=True))
+    if offset < 10:
+        known.skip(range(10, 20))
+    marker = build_end_marker(EndMarker(ControlType.COMMIT, 0), timestamp=1000, producer_id=7, producer_epoch=1)
+    assign(marker, parse(marker), 21, 0)
+    known.observe(parse(marker), marker)
+    if restarts:
+        assert known.load(known.encode())
+    assert known.knows_sequence(7) == (7 in finish(known.copying_below(22)).producers) == (error is STALE)
+    known.forget_before(20)
+    assert known.check(batch(1)) is error
+
+
 class TestCheck:
     @pytest.mark.parametrize("sequence", [0, 5])
     def test_unknown_producer_may_start_with_any_sequence(self, sequence):

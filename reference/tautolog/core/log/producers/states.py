@@ -7,6 +7,8 @@ A snapshot file has Kafka's format (`ProducerSnapshot` version 1), which contain
 before it and the aborted transactions follow after the part that Kafka reads. So a retry of these batches is
 recognised after a restart, too, where Kafka responds with OUT_OF_ORDER_SEQUENCE_NUMBER. Provisional states end
 with a list of what they do not know (`corruption/derived.py`).
+
+Any negative last offset says that a producer has no batch in its epoch. Its complement is `Producer.earlier_end`.
 """
 
 from __future__ import annotations
@@ -71,6 +73,8 @@ class Producer:
     last_timestamp: int = -1
     coordinator_epoch: int = -1
     current_txn_first_offset: int = NO_OFFSET
+    earlier_end: int = 0
+    """While its epoch has only markers, the offset after its last batch of an earlier epoch. Otherwise, or if unknown, 0."""
     encoded: tuple[bytes, bytes] | None = None
     """The result of `encode`, kept until the state changes, so that a snapshot encodes only the producers that were active."""
 
@@ -79,6 +83,11 @@ class Producer:
         """The sequence number of the last record, or -1 if there is no record in this epoch."""
         return self.batches[-1].last_sequence if self.batches else NO_SEQUENCE
 
+    def is_outdated(self, gap_end: int) -> bool:
+        """Whether its last batch may be in a gap. The end 0 means that there is no gap."""
+        end = self.batches[-1].last_offset + 1 if self.batches else self.earlier_end
+        return gap_end > 0 and end <= gap_end
+
     def encode(self) -> tuple[bytes, bytes]:
         """Return the producer's two parts of a snapshot: its entry, and its batches before the last batch."""
         last = self.batches[-1] if self.batches else None
@@ -86,7 +95,7 @@ class Producer:
             self.producer_id,
             self.epoch,
             self.last_sequence,
-            last.last_offset if last else NO_OFFSET,
+            last.last_offset if last else ~self.earlier_end,
             last.last_offset - last.base_offset if last else 0,
             self.last_timestamp,
             self.coordinator_epoch,
@@ -98,11 +107,6 @@ class Producer:
 
 def _is_idle(producer: Producer, expiry: Expiry, expiration_ms: int) -> bool:
     return producer.current_txn_first_offset < 0 and expiry.reaches(producer.last_timestamp, expiration_ms)
-
-
-def _is_outdated(batches: list[ProducerBatch], gap_end: int) -> bool:
-    """Whether a producer with these last batches may have written into a gap. The end 0 means that there is no gap."""
-    return gap_end > 0 and (not batches or batches[-1].last_offset < gap_end)
 
 
 class ProducerStates:
@@ -135,7 +139,7 @@ class ProducerStates:
     def knows_sequence(self, producer_id: int) -> bool:
         """Whether `check` can tell which sequence number of this producer comes next."""
         known = self.producers.get(producer_id)
-        return known is not None and not (self.uncertain and _is_outdated(known.batches, self.gaps[-1].stop))
+        return known is not None and not (self.uncertain and known.is_outdated(self.gaps[-1].stop))
 
     def check(self, batch: Batch) -> ErrorCode | ProducerBatch:
         """Check a batch of a client. Return NONE, an error, or the batch in the log that it repeats."""
@@ -211,7 +215,7 @@ class ProducerStates:
         base_offset, timestamp = batch.base_offset, batch.max_timestamp
         fields = batch.base_sequence, batch.last_sequence, base_offset, base_offset + batch.last_offset_delta, timestamp
         batches.append(tuple.__new__(ProducerBatch, fields))  # its constructor takes twice as long
-        known.last_timestamp = timestamp
+        known.last_timestamp, known.earlier_end = timestamp, 0
         if batch.attributes & TRANSACTIONAL and known.current_txn_first_offset < 0:
             known.current_txn_first_offset = self._open[batch.producer_id] = batch.base_offset
 
@@ -262,7 +266,9 @@ class ProducerStates:
         known.encoded = None
         if known.epoch != batch.producer_epoch:
             known.epoch = batch.producer_epoch
-            known.batches.clear()
+            if known.batches:
+                known.earlier_end = known.batches[-1].last_offset + 1
+                known.batches.clear()
         return known
 
     def expiring(self, expiry: Expiry, expiration_ms: int) -> Work:
@@ -339,15 +345,15 @@ class ProducerStates:
         gap_end = max((gap.stop for gap in self.gaps if gap.start < offset), default=0)
         for known in list(self.producers.values()):
             batches = [batch for batch in known.batches if batch.last_offset < offset]
-            is_needed = (
-                batches or not known.batches
-            )  # without a batch, the epoch of a marker still fences older producers
-            if is_needed and not _is_outdated(batches, gap_end):
+            if batches or not known.batches:  # without a batch, the epoch of a marker still fences older producers
                 timestamp = known.last_timestamp if batches == known.batches else batches[-1].timestamp
                 first_offset = known.current_txn_first_offset if known.current_txn_first_offset < offset else NO_OFFSET
-                copy.producers[known.producer_id] = Producer(
-                    known.producer_id, known.epoch, batches, timestamp, known.coordinator_epoch, first_offset
+                end = known.earlier_end if known.earlier_end <= offset else 0
+                part = Producer(
+                    known.producer_id, known.epoch, batches, timestamp, known.coordinator_epoch, first_offset, end
                 )
+                if not part.is_outdated(gap_end):
+                    copy.producers[known.producer_id] = part
             yield SPAN
         copy._find_open()
         return copy
@@ -385,7 +391,7 @@ class ProducerStates:
             return
         if gap_end := max((gap.stop for gap in self.gaps if gap.stop <= start_offset), default=0):
             for known in list(self.producers.values()):
-                if known.producer_id not in self._open and _is_outdated(known.batches, gap_end):
+                if known.producer_id not in self._open and known.is_outdated(gap_end):
                     del self.producers[known.producer_id]
             self.uncertain = [entry for entry in self.uncertain if entry.end_offset > gap_end]
             self.changed = True
@@ -456,7 +462,9 @@ class ProducerStates:
     def _load_entry(self, entry: tuple[int, ...]) -> None:
         producer_id, epoch, last_sequence, last_offset, delta, timestamp, coordinator_epoch, txn_offset = entry
         known = self.producers[producer_id] = Producer(producer_id, epoch, [], timestamp, coordinator_epoch, txn_offset)
-        if last_offset >= 0:
+        if last_offset < 0:
+            known.earlier_end = ~last_offset
+        else:
             # the batches of a group coordinator have no sequence numbers
             first_sequence = NO_SEQUENCE if last_sequence < 0 else last_sequence - delta & MAX_SEQUENCE
             known.batches.append(
