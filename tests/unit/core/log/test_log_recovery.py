@@ -494,6 +494,31 @@ def test_records_get_their_epochs_back_if_a_power_cut_undoes_their_deletion():
     assert tried.reopen().epochs.entries == [(1, 0), (2, 2), (3, 3)]
 
 
+@pytest.mark.parametrize("segment_bytes", [100, 10_000])
+@pytest.mark.parametrize(
+    ("start_offset", "undone_start", "entries"),
+    [
+        (0, 1, [(1, 0), (2, 3), (3, 6)]),
+        (0, 5, [(1, 0), (2, 3), (3, 6)]),
+        (0, 7, [(1, 0), (2, 3), (3, 6)]),
+        (3, 4, [(1, 2), (2, 3), (3, 6)]),
+        (4, 5, [(2, 3), (3, 6)]),
+    ],
+)
+def test_batch_gets_its_epoch_back_if_a_power_cut_undoes_a_deletion_that_ends_inside_it(
+    segment_bytes, start_offset, undone_start, entries
+):
+    tried = TryLog(segment_bytes=segment_bytes)
+    for epoch in (1, 2, 3):
+        tried.append(b"a", b"b", b"c", epoch=epoch)
+    tried.delete_before(start_offset)
+    tried.checkpoint()
+    shortened = tried.log.epochs.encode(undone_start)
+    tried.disk.replace(f"{FOLDER}/{EPOCHS_FILE}", shortened)  # only this write of the deletion has reached the disk
+    log = tried.reopen()
+    assert (log.start_offset, log.epochs.entries, log.epochs.guesses) == (start_offset, entries, [])
+
+
 @pytest.mark.parametrize(("epoch", "end_offset"), [(1, 11), (0, 10)], ids=["intact", "corrupt"])
 def test_emptied_log_without_a_start_epoch_checks_its_tail_against_the_file_of_epochs(epoch, end_offset):
     """The checkpoint of an earlier release has no start epoch, and no checksum covers the epoch of a batch."""

@@ -33,12 +33,27 @@ def read_epochs(folder: LogFolder, segments: list[Segment], start_offset: int, e
                 return epochs
 
     # A valid file lacks the first epochs if a power cut has undone a deletion, but has kept the file that the deletion wrote.
-    until = min(end_offset, stored[0][1]) if stored else end_offset
+    until = end_offset
+    if stored and stored[0][1] < end_offset:
+        until = _batch_boundary(folder, segments, range(stored[0][1], end_offset))
     epochs = yield from _from_batches(folder, segments, range(start_offset, until))
     for epoch, first_offset in stored:
         if first_offset < end_offset:
             epochs.assign(epoch, first_offset)
     return epochs
+
+
+def _batch_boundary(folder: LogFolder, segments: list[Segment], offsets: range) -> int:
+    """Return `offsets.start`, or the end of the batch that begins before that offset and contains it.
+
+    A deletion may end inside a batch: after one before offset 1, the file has no epoch for offset 0 of the batch 0 to 2.
+    The replay must then go on until offset 3, because it sees only the batches that end in its range.
+    """
+    compacted_to = folder.config.compacted_to(folder.checkpoint.cleaned_to)
+    first = next(surviving(segments, offsets, _headers, compacted_to=compacted_to), None)
+    if isinstance(first, tuple) and first[0].base_offset < offsets.start:
+        return first[0].next_offset
+    return offsets.start
 
 
 def _from_batches(folder: LogFolder, segments: list[Segment], offsets: range) -> Steps[EpochCache]:

@@ -14,6 +14,8 @@ things know the epochs of this log:
 * The neighbours of such a file, because epochs never decrease.
 
 No checksum covers the epoch of a batch either. So each comparison takes two batches, and the one that agrees counts.
+A single batch can only show that a returned file is too old. A flipped bit can look the same, but the file may have
+records that were given up.
 """
 
 from __future__ import annotations
@@ -99,9 +101,11 @@ def _find_others(
                 end = yield from ends.reading(previous)
                 lowest = min((batch.leader_epoch for batch in end.last_batches), default=NO_EPOCH)
                 yield FILE
-                if end.offset <= base and _begins_below(folder, base, lowest):
-                    # If both have returned, the older epoch is the one that a later leader has given up.
-                    others.add(base if base in returned else previous)
+                below = _first_batches_below(folder, base, lowest) if end.offset <= base else 0
+                if below and base in returned:  # even if both have: a later leader has given up the older epoch
+                    others.add(base)
+                elif below > 1 and len(end.last_batches) > 1:
+                    others.add(previous)
         if base not in others:
             previous = base
     return others
@@ -146,9 +150,10 @@ def _header_epoch(folder: LogFolder, base: int) -> int:
     return Batch(0, *HEADER.unpack_from(header.ljust(HEADER_SIZE, b"\0"))).leader_epoch
 
 
-def _begins_below(folder: LogFolder, base: int, epoch: int) -> bool:
+def _first_batches_below(folder: LogFolder, base: int, epoch: int) -> int:
+    """How many of its first two batches show that a file begins below `epoch`. It is 0 if one of them disagrees."""
     if _header_epoch(folder, base) >= epoch:
-        return False
+        return 0
     batches = (batch for _, batch, _ in aside.intact(folder.storage, folder.file(base), 0))
     epochs = [batch.leader_epoch for batch in islice(batches, 2) if batch is not None and has_own_epoch(batch)]
-    return NO_EPOCH < max(epochs, default=NO_EPOCH) < epoch
+    return len(epochs) if NO_EPOCH < max(epochs, default=NO_EPOCH) < epoch else 0
