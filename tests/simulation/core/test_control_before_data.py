@@ -117,3 +117,33 @@ def test_refusals_that_arrive_in_parts_do_not_keep_a_resigned_controller_in_offi
         epoch = first.epoch
         first.runtime.after(0, first.resign)
         assert world.run_for(6000, lambda: any(quorum.leader and quorum.epoch > epoch for quorum in quorums))
+
+
+@pytest.mark.parametrize("configs", [{}, {"replica.socket.timeout.ms": "60000"}], ids=["after-a-timeout", "configured"])
+def test_follower_does_not_wait_for_a_response_of_the_process_before_a_power_cut(configs):
+    def is_copied():
+        return follower.node.replicas.get("orders", 0).log.end_offset == 1
+
+    def leads_again():
+        partition = leader.node and leader.node.replicas.get("orders", 0)
+        return partition is not None and partition.leads
+
+    settings = {"broker.session.timeout.ms": "6000", "leader.imbalance.check.interval.seconds": "1", **configs}
+    with three_brokers(1, settings) as cluster:
+        cluster.start([Topic("orders", 1, {})])
+        leader = cluster.leader("orders", 0)
+        follower = next(broker for broker in cluster.brokers if broker is not leader)
+        cluster.world.run_for(1000)
+        leader.pause()
+        cluster.world.run_for(3500)  # a fetch times out, so the next one has the full timeout
+        leader.machine.power_off()
+        cluster.world.run_for(500)
+        leader.machine.power_on()
+        assert cluster.world.run_for(15_000, leads_again)
+        partition = leader.node.replicas.get("orders", 0)
+        data = build([(None, b"v")], timestamp=1, base_offset=0, leader_epoch=partition.leader_epoch)
+        partition.log.append(data, [parse(data)], leader.node.now)
+        for session in partition.sessions.values():
+            session.notify(partition)
+        leader.node.after(0, lambda: None)
+        assert cluster.world.run_for(4000, is_copied)

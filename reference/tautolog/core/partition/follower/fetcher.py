@@ -104,7 +104,11 @@ class Fetcher:
         self._throttled = ThrottledPartitions(runtime, throttle, self.followed, self._session, self._start)
         self._flushing = FlushingPartitions(runtime, self.followed, self._session, self._throttled.held, self._start)
         self._in_flight = False
-        """True from the decision to fetch until the response is applied. So there is never a second fetch."""
+        """True from the decision to fetch until the response is applied. So the loop never awaits two fetches."""
+        self._awaited: FetchRequest | None = None
+        """The fetch that is sent and has no outcome yet, unless it was given up."""
+        self._leader_broker_epoch = -1
+        """The broker epoch that the leader had in the metadata when the last fetch was sent."""
 
     def follow(self, partition: Partition, *, compares: bool = True) -> None:
         """Start to replicate a partition. With `compares`, the leader first checks its log for divergence."""
@@ -117,6 +121,7 @@ class Fetcher:
         self._flushing.forget(key)
         self._session.add(key)
         self.health.disconnected_ms = None  # the controller has just elected this leader
+        self._notice_restart()
         topic = self._metadata.image.by_id.get(partition.topic_id)
         is_added = topic is not None and self._node_id in topic.partitions[partition.index].adding
         if is_added and self._node_id not in partition.isr and not self._runtime.syncs_always:
@@ -146,6 +151,21 @@ class Fetcher:
 
     # the request
 
+    def _notice_restart(self) -> None:
+        """Give up the last fetch if the leader has restarted since. It leads in new epochs then, so `follow` runs.
+
+        A machine that loses its power closes no connection, so that fetch would stop the loop for its whole timeout.
+        The next fetch shows whether the connection is dead: the machine resets it, or the fetch times out.
+        """
+        leader = self._metadata.image.brokers.get(self._leader_id)
+        if leader is None or leader.epoch == self._leader_broker_epoch:
+            return
+        self.health.restarted()
+        if self._awaited is not None:
+            self._awaited = None
+            self._session.epoch = 0
+            self._in_flight = False
+
     def _start(self) -> None:
         """Start the loop, unless it is running."""
         if not self._in_flight and self.followed:
@@ -159,7 +179,7 @@ class Fetcher:
         leader = self._metadata.image.brokers.get(self._leader_id)
         own = self._metadata.image.brokers.get(self._node_id)
         address = None if leader is None else leader.endpoint(CONTROLLERS)
-        if not self.followed or address is None or own is None:
+        if not self.followed or leader is None or address is None or own is None:
             self._in_flight = False
             if self.followed:
                 self._runtime.after(RETRY_MS, self._start)
@@ -186,7 +206,9 @@ class Fetcher:
         )
         session.changed, session.forgotten, self._throttled.has_turn = {}, {}, False
         timeout_ms = self.health.start_fetch(wait_ms, timeout_ms)
-        self._runtime.call(address, CHANNEL, *FETCH, body, self._fetched, timeout_ms=timeout_ms)
+        self._awaited = body
+        self._leader_broker_epoch = leader.epoch
+        self._runtime.call(address, CHANNEL, *FETCH, body, partial(self._call_ended, body), timeout_ms=timeout_ms)
 
     def _positions(self) -> list[FetchTopic]:
         """Return the position in each partition that has changed."""
@@ -213,6 +235,11 @@ class Fetcher:
         return [FetchTopic("", topic_id, positions) for topic_id, positions in topics.items()]
 
     # the response
+
+    def _call_ended(self, request: FetchRequest, outcome: Outcome) -> None:
+        if request is self._awaited:  # otherwise a new session has replaced it
+            self._awaited = None
+            self._fetched(outcome)
 
     def _fetched(self, outcome: Outcome) -> None:
         if isinstance(outcome, Failure):

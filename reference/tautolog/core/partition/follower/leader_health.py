@@ -2,7 +2,7 @@
 
 A dead connection delays all commits, so waiting the default 30 s of `replica.socket.timeout.ms` would be costly. Unless that config is
 set, a follower reconnects after about 3 s without a byte. The leader may only be slow, so after such a timeout the full one applies, until
-a response comes quickly again.
+a response comes quickly again, or the leader restarts.
 """
 
 from __future__ import annotations
@@ -64,6 +64,10 @@ class LeaderHealth:
         self.stalled(None, failure.text or failure.kind.value)
         if self.disconnected_ms is None and failure.kind in {FailureKind.RESET, FailureKind.REFUSED}:
             self.disconnected_ms = self._runtime.now.monotonic_ms
+
+    def restarted(self) -> None:
+        """The leader is a new process, so a timeout of the last one does not show that it is slow."""
+        self._is_slow = False
 
     def stalled(self, key: TopicIdPartition | None, reason: str) -> None:
         """Warn if the fetches, or those of one partition, have failed for some time."""
