@@ -14,6 +14,7 @@ from tautolog.core.configs.min_insync import AUTO, MIN_INSYNC
 from tautolog.core.controller.creation import DEFAULT_FACTOR, MAX_FACTOR, USUAL_FACTOR
 from tautolog.core.metadata import names
 from tautolog.core.metadata.image import Image
+from tautolog.core.metadata.publisher import Metadata
 from tautolog.core.runtime.problems import OwnProblem
 from tautolog.protocol.topic_partition import TopicPartition
 
@@ -23,8 +24,11 @@ CONFIRMED: Final = "old.single.replicas.confirmed"
 """With this config, an operator says that the topics of earlier releases may keep their one replica."""
 
 
-def problems(image: Image, config: BrokerConfig, node_id: int) -> Iterator[OwnProblem]:
+def problems(metadata: Metadata, config: BrokerConfig, node_id: int) -> Iterator[OwnProblem]:
     """Yield the problems that this node reports."""
+    if not metadata.loaded:  # until then, `config` lacks the values that the cluster has stored
+        return
+    image = metadata.image
     active = [broker.node_id for broker in image.brokers.values() if broker.active]
     if len(active) > 1 and node_id == min(active):
         yield from _created_early(image, config, min(USUAL_FACTOR, len(active)))

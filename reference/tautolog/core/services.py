@@ -214,7 +214,7 @@ class Services(Runtime):
         self.share_coordinator = ShareCoordinator(self, self.metadata, config, self.replicas)
         self.share_fetches = ShareFetches(self, self.metadata, config, self._share_leader(others), self.quotas)
         self.listed = Listed(self, self.metadata)
-        self.problems.watch(lambda: few_copies.problems(self.image, config, node_id))
+        self.problems.watch(lambda: few_copies.problems(self.metadata, config, node_id))
         self._has_checked_min_insync = False
         self._subscribe()
 
