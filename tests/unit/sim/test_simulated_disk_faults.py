@@ -4,7 +4,7 @@ import random
 
 import pytest
 
-from tautolog.core.runtime.ports import StorageError, StorageFull, SyncFailed
+from tautolog.core.runtime.ports import Extent, StorageError, StorageFull, SyncFailed
 from tautolog.sim.disk import SECTOR, SimDisk
 
 
@@ -374,6 +374,23 @@ class TestErrors:
         assert (content(disk, "a"), disk.lost_a_sync) == (b"111122223333", True)
         disk.power_cut()
         assert (content(disk, "a"), disk.lost_a_sync) == (b"1111" + bytes(4) + b"3333", False)
+
+    def test_read_that_ends_after_its_server_does_not_finish_a_replacement_whose_sync_failed(self):
+        disk = SimDisk()
+        disk.replace("a", b"old")
+        disk.append("b", b"1111")
+        disk.sync_all()
+        read = disk.begin_read(Extent("b", 0, 4))
+        read.run()
+        disk.replace("a", b"new")
+        disk.fail("sync", "a")
+        with pytest.raises(SyncFailed):
+            disk.sync_all()
+        disk.close()
+        disk.end_read(read)
+        assert disk.storage is None
+        disk.power_cut()
+        assert content(disk, "a") == b"old"
 
 
 class TestSilentFaults:
