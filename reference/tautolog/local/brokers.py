@@ -2,7 +2,8 @@
 
 Broker N uses the directory `DIR/N`. `DIR/N/node.toml` is its whole configuration, so the operator can start a single broker again:
 `tautolog serve --config DIR/N/node.toml`. This process does not restart a broker that has ended. SIGTERM to this process stops all
-brokers cleanly. When this process is killed, the brokers continue.
+brokers cleanly. When this process is killed, the brokers continue. If a broker refuses to start before all were ready,
+the others stop too, because they might wait for a majority for ever.
 
 A broker without a directory joins the cluster of the others, and becomes a voter by itself. So a larger number of brokers grows the cluster,
 and a deleted directory is a replaced disk.
@@ -57,6 +58,8 @@ VOTERS = "controller.quorum.voters"
 AUTO_JOIN = "controller.quorum.auto.join.enable"
 STOP_S = 15.0
 """How long a broker may take to stop before it is killed. With a backlog and a slow disk, it needs 12 s."""
+REFUSED = 64
+"""The exit code of a broker that refuses to start."""
 
 
 class Plan(NamedTuple):
@@ -105,8 +108,9 @@ def serve_all(plan: Plan, command: Callable[[], None], ready: Callable[[str], No
 
 
 def _watch(plan: Plan, processes: dict[int, Fork], ready: Callable[[str], None]) -> int:
-    """Read the output of the brokers until all have ended. Return the worst exit code."""
+    """Read the output of the brokers until all have ended. Return `REFUSED` for a refused start, or the worst exit code."""
     stopping = False
+    is_refused = False
 
     def stop(*_: object) -> None:
         nonlocal stopping
@@ -135,11 +139,14 @@ def _watch(plan: Plan, processes: dict[int, Fork], ready: Callable[[str], None])
                     code = processes[number].wait(STOP_S)
                     code = 128 - code if code < 0 else code  # after a signal, as in a shell
                     worst = max(worst, code)
-                    if not stopping:
+                    if not stopping and code == REFUSED and len(addresses) < len(processes):
+                        is_refused = True
+                        stop()
+                    elif not stopping:
                         _tell(plan, number, code)
                     elif 2 * len(outputs.get_map()) <= len(processes):
                         stop()  # the second signal: there is no majority, so no broker can take over from another
-    return worst
+    return REFUSED if is_refused else worst
 
 
 def _start(plan: Plan, path: Path, command: Callable[[], None]) -> Fork:

@@ -2,18 +2,30 @@
 
 A client that came earlier would create a topic by using it, with the default number of partitions. The broker itself asks the
 controller, so it needs neither a login nor an advertised address that it can reach.
+
+An existing topic stays unchanged. If it lacks a config with which its entry keeps more records, the node removes
+nothing, and refuses to start. With `log.removals.paused=true` it starts, so that the operator can alter the topic.
+The advised commands remove no record, although an entry may: `compact` keeps old keys, but no old values.
 """
 
 from __future__ import annotations
 
 import asyncio
+import math
+import shlex
 import time
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from functools import partial
 from typing import Final, cast
 
 from tautolog.core.broker import Broker
+from tautolog.core.configs.broker import BrokerConfig
+from tautolog.core.configs.definitions import Resource, Source
+from tautolog.core.configs.effective import log_config
+from tautolog.core.confirmed_metadata import PAUSED
 from tautolog.core.controller.creation import DEFAULT_FACTOR, wanted_factor
+from tautolog.core.log.config import LogConfig
+from tautolog.core.metadata.publisher import Changes
 from tautolog.core.runtime.node import ITSELF, Answer, Outcome
 from tautolog.core.topic_creation import CREATE_TOPICS, TIMEOUT_MS
 from tautolog.net.server.node import Driver, Say
@@ -26,6 +38,41 @@ SPREAD_S: Final = 10.0
 REPLICAS_S: Final = 60.0
 """How long a node of a cluster waits if a topic needs more brokers than have registered."""
 _DONE: Final = (ErrorCode.NONE, ErrorCode.TOPIC_ALREADY_EXISTS)
+KEEP_ALL: Final = {"cleanup.policy": "delete", "retention.ms": "-1", "retention.bytes": "-1"}
+ADVICE: Final = (
+    "existing topics would lose records that their entries keep. To keep these records, leave the entries as they are, "
+    f"start each node with the additional config {PAUSED}=true (on a command line, after --set), "
+    "run the commands above, and then start as before"
+)
+
+
+class RemovalPause:
+    """Pauses retention and compaction while a topic lacks a config with which its entry keeps more records.
+
+    The pause counts as a config of this broker that was set at run time, because a cluster may have stored `false`,
+    which overrides the configs of a start. It is only in memory.
+    """
+
+    def __init__(self, broker: Broker, topics: Sequence[CreatableTopic]) -> None:
+        self._broker = broker
+        self._topics = topics
+        self._is_started = False
+        self.is_active = False
+        broker.metadata.subscribe(self._changed)
+
+    def note_start(self) -> None:
+        """The node serves clients. No pause begins from now on, because a later change of a topic is a decision."""
+        self._is_started = True
+
+    def _changed(self, changes: Changes) -> None:
+        if not self.is_active and (self._is_started or not (changes.configs or changes.partitions)):
+            return
+        broker = self._broker
+        self.is_active = any(_needed_configs(broker, topic) for topic in self._topics)
+        for_this = broker.image.configs.get((Resource.BROKER, str(broker.node_id)), {})
+        if self.is_active:
+            for_this = {**for_this, PAUSED: "true"}
+        broker.config.change(for_all=broker.image.configs.get((Resource.BROKER, ""), {}), for_this=for_this)
 
 
 def shrunk(
@@ -66,23 +113,91 @@ async def create(
                 reason = result.error_message or ErrorCode(result.error_code).name
                 too_many = result.error_code == ErrorCode.INVALID_REPLICATION_FACTOR and is_sole
                 advice = " With --dev or max.replication.factor=1, it gets one replica." if too_many else ""
-                refused[result.name] = f"{reason}{advice}"
+                refused[result.name] = f"cannot be created: {reason}{advice}"
         settled = all(result.error_code in _DONE or result.name in refused for result in results)
         await asyncio.sleep(POLL_S if settled else 1)
-    _warn_of_differences(broker, topics, say)  # only now, because a client of another broker may have been faster
+    return refused | _compare(broker, topics, say)  # only now, because a client of another broker may have been faster
+
+
+def _compare(broker: Broker, topics: Sequence[CreatableTopic], say: Say) -> dict[str, str]:
+    """Warn of the topics that differ from their entries. Return the reason for each that loses records by that."""
+    refused = {}
+    starts_paused = BrokerConfig(dict(broker.config.all_layers())[Source.STATIC_BROKER]).get_bool(PAUSED)
+    follows_advice = starts_paused or any(_needed_configs(broker, topic) for topic in topics)
+    for topic in topics:
+        if (existing := broker.image.topics.get(topic.name)) is None:
+            continue
+        different = {name: text for name, text in _configs(topic).items() if existing.configs.get(name) != text}
+        if needed := _needed_configs(broker, topic):
+            lacks = f"already exists without {' and '.join(map('='.join, needed.items()))}"
+            aim, configs = "To apply it", needed
+            if removed := _removed_with(broker, {**existing.configs, **needed}, existing.configs):
+                aim, configs = f"Applying it would remove {removed}. To keep all records until you decide", KEEP_ALL
+            command = _command(topic, configs)
+            if starts_paused:
+                say("warning", f"topic {topic.name} {lacks}. {aim}, start with {PAUSED} until you have run: {command}")
+            else:
+                refused[topic.name] = (
+                    f"{lacks}, so it would lose records that its entry keeps. To accept the topic as it is, remove "
+                    f"that config from the entry. {aim}, start as the last line says, and run: {command}"
+                )
+        elif different or topic.num_partitions not in {-1, len(existing.partitions)}:
+            text = (
+                f"topic {topic.name} already exists with a different partition count or configs: it was left unchanged"
+            )
+            grows = topic.num_partitions > len(existing.partitions)
+            wanted = {**existing.configs, **different}
+            if removed := _removed_with(broker, wanted, existing.configs):
+                text += f". Its entry would remove {removed}"
+            if kept := _removed_with(broker, existing.configs, wanted):
+                text += f". Unlike its entry, it removes {kept}"
+            # An operator who follows `ADVICE` runs each command of the log, and expects no loss.
+            if (different or grows) and not (removed and follows_advice):
+                text += f". To change it, run: {_command(topic, different, with_partitions=grows)}"
+            say("warning", text)
     return refused
 
 
-def _warn_of_differences(broker: Broker, topics: Sequence[CreatableTopic], say: Say) -> None:
-    for topic in topics:
-        if (existing := broker.image.topics.get(topic.name)) is not None:
-            differs = any(existing.configs.get(config.name) != config.value for config in topic.configs)
-            if differs or topic.num_partitions not in {-1, len(existing.partitions)}:
-                advice = f"it was left unchanged; to change it, use tautolog topic alter {topic.name}"
-                say(
-                    "warning",
-                    f"topic {topic.name} already exists with a different partition count or configs: {advice}",
-                )
+def _configs(topic: CreatableTopic) -> dict[str, str]:
+    return {config.name: config.value or "" for config in topic.configs}
+
+
+def _command(topic: CreatableTopic, configs: Mapping[str, str], *, with_partitions: bool = False) -> str:
+    options = [word for name, value in configs.items() for word in ("--config", f"{name}={value}")]
+    partitions = ["--partitions", str(topic.num_partitions)] if with_partitions else []
+    return shlex.join(["tautolog", "topic", "alter", topic.name, *options, *partitions])
+
+
+def _needed_configs(broker: Broker, topic: CreatableTopic) -> dict[str, str]:
+    """Return the configs of the entry that the existing topic lacks, if it removes more records without them.
+
+    A topic's own value counts as a later decision. A missing value may mean that the entry has never applied.
+    """
+    if (existing := broker.image.topics.get(topic.name)) is None:
+        return {}
+    lacking = {name: value for name, value in _configs(topic).items() if name not in existing.configs}
+    return lacking if _removed_with(broker, existing.configs, {**existing.configs, **lacking}) else {}
+
+
+def _removed_with(broker: Broker, configs: Mapping[str, str], others: Mapping[str, str]) -> str:
+    """Name the records that a topic removes with `configs`, but keeps with `others`. The text may be empty."""
+    own, other = (_limits(log_config(broker.config, chosen)) for chosen in (configs, others))
+    return ", and ".join(records for records, limit in own.items() if limit < other[records])
+
+
+def _limits(config: LogConfig) -> dict[str, float]:
+    """How much a topic keeps of each kind of records."""
+    deletes, compacts = (policy in config.cleanup_policy for policy in ("delete", "compact"))
+    return {
+        "records by their age": config.retention_ms if deletes and config.retention_ms >= 0 else math.inf,
+        "records by the size of the log": (
+            config.retention_bytes if deletes and config.retention_bytes >= 0 else math.inf
+        ),
+        "the earlier records of each key, and those without a key": (
+            config.min_compaction_lag_ms if compacts else math.inf
+        ),
+        "tombstones": config.delete_retention_ms if compacts else math.inf,
+    }
 
 
 async def _ask(broker: Broker, driver: Driver, topics: list[CreatableTopic]) -> Outcome:

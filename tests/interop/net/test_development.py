@@ -2,6 +2,8 @@
 
 import json
 import os
+import re
+import shlex
 import shutil
 import signal
 import socket
@@ -15,7 +17,9 @@ from urllib.request import Request, urlopen
 import pytest
 from click.testing import CliRunner
 
+from support.command import command
 from support.served import TIMEOUT_S, Program, is_alive, wait_for
+from support.sizes import sweep
 from tautolog.cli.main import tautolog
 from tautolog.client.admin import topics
 from tautolog.client.cluster import Cluster
@@ -49,9 +53,9 @@ def ask(line, path, method="GET", **body):
 
 
 def refusal(*options, **variables):
-    command = [*CHILD, *map(str, options)]
+    words = [*CHILD, *map(str, options)]
     done = subprocess.run(
-        command, env=os.environ | variables, capture_output=True, text=True, timeout=TIMEOUT_S, check=False
+        words, env=os.environ | variables, capture_output=True, text=True, timeout=TIMEOUT_S, check=False
     )
     assert (done.returncode, done.stdout) == (64, ""), done.stderr
     return done.stderr
@@ -113,6 +117,71 @@ def test_container_does_not_start_without_a_topic_of_its_variable(tmp_path, entr
     assert said in refusal("--from-env", "--data", tmp_path, **LISTENERS, KAFKA_CREATE_TOPICS=entries)
 
 
+def run_at(line, *arguments, stdin=""):
+    code, text = command(*arguments, "--bootstrap", line["bootstrap"], stdin=stdin)
+    assert code == 0, text
+    return text
+
+
+@pytest.mark.parametrize("was_resumed", [False, True])
+def test_advice_for_existing_topics_that_delete_what_their_entries_keep_loses_no_record(tmp_path, was_resumed):
+    """After a recovery, the cluster has `log.removals.paused=false`, which overrides the configs of a start."""
+    with socket.create_server(("127.0.0.1", 0)) as free:
+        listeners = {"KAFKA_LISTENERS": f"PLAINTEXT://127.0.0.1:{free.getsockname()[1]}"}
+    options = ["--from-env", "--data", tmp_path]
+    with child(*options, **listeners, KAFKA_CREATE_TOPICS="users,orders") as line:
+        run_at(line, "produce", "users", stdin="tea")
+        if was_resumed:
+            run_at(line, "cluster", "config", "log.removals.paused=false")
+    variables = listeners | {
+        "KAFKA_CREATE_TOPICS": "users:1:1:retention.ms=-1,orders:1:1:compact",
+        "KAFKA_LOG_RETENTION_MS": "1",
+        "KAFKA_LOG_RETENTION_CHECK_INTERVAL_MS": "1",
+    }
+    said = refusal(*options, **variables)
+    assert "topic users already exists without retention.ms=-1" in said
+    assert "remove that config from the entry" in said
+    assert "(as variables: KAFKA_LOG_REMOVALS_PAUSED=true)" in said
+    commands = re.findall(r"run: tautolog (topic alter .*)", said)
+    assert len(commands) == 2
+    with child(*options, **variables, KAFKA_LOG_REMOVALS_PAUSED="true") as line:
+        for advised in commands:
+            assert advised.endswith(f" --bootstrap {line['bootstrap']}")
+            assert command(*shlex.split(advised))[0] == 0
+    with child(*options, **variables) as line:
+        assert run_at(line, "consume", "users") == "tea\n"
+    assert "paused" not in line["log"]
+
+
+def test_refused_start_removes_nothing_while_it_waits_for_other_brokers(tmp_path):
+    with child("--brokers=1", "--data", tmp_path, "--topic=users") as line:
+        run_at(line, "produce", "users", stdin="tea")
+        run_at(line, "cluster", "config", "log.removals.paused=false")
+    node = ["--config", tmp_path / "1" / "node.toml"]
+    overdue = ["--set=log.retention.ms=1", "--set=log.retention.check.interval.ms=1"]
+    voters = read_settings(node[1])["controller.quorum.voters"]
+    with socket.create_server(("127.0.0.1", 0)) as absent:
+        voters += f",2@127.0.0.1:{absent.getsockname()[1]}"
+    waits = [f"--set=controller.quorum.voters={voters}", "--topic=new:1:1"]
+    assert "topic users already exists" in refusal(*node, *overdue, *waits, "--topic=users:1:retention.ms=-1")
+    with child(*node) as line:
+        assert run_at(line, "consume", "users") == "tea\n"
+
+
+@pytest.mark.parametrize(
+    ("entry", "text"),
+    [("users:1:3:retention.ms=-1", "already exists"), ("tiered:1:3:remote.storage.enable=true", "cannot be created")],
+)
+def test_cluster_stops_if_a_broker_is_refused_before_all_are_ready(tmp_path, entry, text):
+    options = ["--brokers=3", "--data", tmp_path]
+    with child(*options, "--topic=users:1:3"):
+        pass
+    said = refusal(*options, f"--topic={entry}")
+    assert text in said
+    assert "restart it with" not in said
+
+
+@sweep(each=["mode"])
 @pytest.mark.parametrize(
     ("options", "mode", "said"),
     [
@@ -226,11 +295,11 @@ def test_stray_files_stop_no_start_and_stay(tmp_path):
     assert ".profile" in refusal("--data", tmp_path)
     (tmp_path / ".profile").unlink()
     with child("--data", tmp_path, "--topic=orders") as line:
-        subprocess.run([*TAUTOLOG, "produce", "orders", "--bootstrap", line["bootstrap"]], input=b"tea", check=True)
+        run_at(line, "produce", "orders", stdin="tea")
     for path in list(tmp_path.rglob("*")):
         (path / ".DS_Store" if path.is_dir() else path.with_name(f"._{path.name}")).write_text("of macOS")
     with child("--data", tmp_path) as line:
-        assert subprocess.check_output([*TAUTOLOG, "consume", "orders", "--bootstrap", line["bootstrap"]]) == b"tea\n"
+        assert run_at(line, "consume", "orders") == "tea\n"
     assert "ERROR" not in line["log"]
     assert [file.read_text() for file in strays] == ["mine"] * 3
 

@@ -48,7 +48,8 @@ def development_options(command: Callable[..., Any]) -> Callable[..., Any]:
         "topics",
         metavar="NAME[:PARTITIONS[:REPLICAS]][:CONFIG=VALUE…]",
         multiple=True,
-        help="Create this topic before clients can connect, unless it exists. Repeatable. "
+        help="Create this topic before clients can connect, unless it exists. The node does not start if the existing "
+        "topic lacks a retention or a cleanup policy with which this entry keeps more records. Repeatable. "
         "--dev and --from-env also read KAFKA_CREATE_TOPICS.",
     )
     @click.option(
