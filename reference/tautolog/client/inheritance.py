@@ -36,12 +36,14 @@ class Source(NamedTuple):
         replicas: Its replication factor.
         configs: Its effective configs, or None if they are unknown, because it may not be described or is missing.
         own: The names of the configs that are set on the topic itself.
+        why_unknown: The reason for which a broker has not given the configs, for an error message.
 
     """
 
     replicas: int
     configs: Mapping[str, str] | None
     own: Collection[str] = ()
+    why_unknown: str = "the broker returned no configs"
 
 
 class Safety(NamedTuple):

@@ -101,7 +101,7 @@ class PartitionQueue:
 
     Attributes:
         is_busy: A request has its batch, or it waits for new metadata.
-        failures: The number of failed requests since the last acknowledgement or refusal.
+        failures: The number of failed requests since the last acknowledgement, or refusal for a known reason.
         codec: The compression of the current batch.
         violates_since: The time of the first POLICY_VIOLATION for the current batch.
 
@@ -209,7 +209,8 @@ class PartitionQueue:
 
     def _refuse(self, code: int, message: str | None) -> None:
         """Kafka refuses a batch as a whole, so it is halved until the record that is the cause is alone."""
-        self.failures = 0
+        if code != ErrorCode.UNKNOWN_SERVER_ERROR:  # the broker may still be failing, so the backoff must stay long
+            self.failures = 0
         if self.can_split:
             self._most_records = len(self._sent) // 2
             self._put_back(self._give_up_batch())

@@ -4,7 +4,12 @@ A dead letter has the key, value and headers of its message, and the headers tha
 
 A message that its producer has compressed can be much larger than the limit of its topic. So a letter that is too large
 is compressed, with gzip and then with zstd. Other letters are not, because some clusters refuse compression. If that
-does not help, or Kafka has another reason, the letter becomes a *stub*, which only says where the original is.
+does not help, or Kafka refuses the content for another reason, the letter becomes a *stub*, which only says where the
+original is.
+
+If the cause is the topic, the clock or a failing broker, the letter waits and stays whole. Kafka would refuse a stub as
+well, or accept it only because the fault has just ended, and the value would be lost without need. In a transaction,
+a lasting UNKNOWN_SERVER_ERROR still makes a stub, because aiokafka raises the same error for INVALID_RECORD.
 """
 
 from __future__ import annotations
@@ -17,10 +22,11 @@ from typing import Any
 
 from tautolog.common.passwords import mask_urls
 from tautolog.common.text import escaped
+from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.records import batch, codecs
 from tautolog.protocol.records import record as batch_record
 from tautolog.worker.connections.producer import Producer
-from tautolog.worker.connections.refusals import RecordRefusedError
+from tautolog.worker.connections.refusals import NOT_OF_CONTENT, RecordRefusedError
 from tautolog.worker.errors import all_of
 from tautolog.worker.message import (
     DELIVER_AT,
@@ -168,8 +174,12 @@ def after_refusal(letter: DeadLetter, place: object, why: object, *, was_too_lar
     """Return the form to try next, and warn if it loses a part of the message."""
     smaller = letter.smaller(was_too_large=was_too_large)
     if smaller.is_stub:
-        log.warning("the dead letter of %s was shortened: %s", place, why)
+        _warn_of_stub(place, why)
     return smaller
+
+
+def _warn_of_stub(place: object, why: object) -> None:
+    log.warning("the dead letter of %s was shortened: %s", place, why)
 
 
 class DeadLetters:
@@ -219,6 +229,7 @@ class DeadLetters:
 
     async def send(self, message: Message, letter: DeadLetter, in_pass: str = "") -> None:
         """Write one dead letter, in the largest form that Kafka accepts. Raises `KafkaError` if it accepts none now."""
+        stub_cause: RecordRefusedError | None = None
         while True:
             record = await self.record(message, letter, in_pass)
             assert record.letter is not None
@@ -227,8 +238,13 @@ class DeadLetters:
             try:
                 await producer.write([record])
             except RecordRefusedError as error:
-                if letter.form == Form.PLACE_ONLY:
+                has_other_cause = error.code in NOT_OF_CONTENT or error.code == ErrorCode.UNKNOWN_SERVER_ERROR
+                if has_other_cause or letter.form == Form.PLACE_ONLY:
                     raise
-                letter = after_refusal(letter, names([message]), error, was_too_large=error.is_too_large)
+                letter = letter.smaller(was_too_large=error.is_too_large)
+                if letter.is_stub:
+                    stub_cause = error
             else:
+                if stub_cause:  # only now, because the next call begins with the whole letter if each form is refused
+                    _warn_of_stub(names([message]), stub_cause)
                 return

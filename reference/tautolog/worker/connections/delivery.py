@@ -41,11 +41,11 @@ class Delivery:
         self._count()
 
     def refuse(self, entry: QueuedRecord, code: int, _message: str | None) -> None:
-        self.reject(entry.token, describe(error_of(code)), is_too_large=code in OF_SIZE)
+        self.reject(entry.token, describe(error_of(code)), is_too_large=code in OF_SIZE, code=code)
 
-    def reject(self, record: Record, why: str, *, is_too_large: bool = False) -> None:
+    def reject(self, record: Record, why: str, *, is_too_large: bool = False, code: int | None = None) -> None:
         """Give up a record that can never be written."""
-        error = RecordRefusedError(record.topic, record.size, why, is_too_large=is_too_large)
+        error = RecordRefusedError(record.topic, record.size, why, is_too_large=is_too_large, code=code)
         if self._refused:
             self._refused(record, error)
             self._count()

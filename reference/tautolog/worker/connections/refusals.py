@@ -32,6 +32,8 @@ DENIED = tuple(_NEEDED)
 """The errors for a missing permission."""
 OF_SIZE = {ErrorCode.MESSAGE_TOO_LARGE, ErrorCode.RECORD_LIST_TOO_LARGE}
 """The codes for a batch that is too large."""
+NOT_OF_CONTENT = {ErrorCode.INVALID_TIMESTAMP, ErrorCode.INVALID_TOPIC_EXCEPTION}
+"""The refusals that a record would also get with another key, another value and other headers."""
 
 
 class AnswerError(KafkaError):  # type: ignore[misc]  # aiokafka has no types
@@ -73,10 +75,11 @@ class MissingTopicError(AnswerError):
 
 
 class RecordRefusedError(AnswerError):
-    """Kafka will never accept this record."""
+    """Kafka will never accept this record. `code` is the broker's error code, or None if the record was not sent."""
 
-    def __init__(self, topic: str, size: int, why: str, *, is_too_large: bool = False) -> None:
+    def __init__(self, topic: str, size: int, why: str, *, is_too_large: bool = False, code: int | None = None) -> None:
         self.is_too_large = is_too_large
+        self.code = code
         super().__init__(f"topic {topic} refuses a record of {size} bytes: {why}")
 
 

@@ -38,10 +38,10 @@ async def described(cluster: KnownCluster, name: str) -> Source | None:
     try:
         _, answer = await cluster.ask(node, DESCRIBE_CONFIGS, request)
     except UnsupportedError:  # some managed services have no such request
-        return Source(replicas, None)
+        return Source(replicas, None, why_unknown="the broker does not support DescribeConfigs")
     for result in answer.results:
         if result.error_code == ErrorCode.TOPIC_AUTHORIZATION_FAILED:
-            return Source(replicas, None)
+            return Source(replicas, None, why_unknown="the broker returned TOPIC_AUTHORIZATION_FAILED")
         if result.error_code == ErrorCode.NONE:
             configs = [config for config in result.configs if config.value is not None]
             own = {config.name for config in configs if config.config_source == SET_ON_TOPIC}

@@ -16,7 +16,7 @@ from typing import NamedTuple
 from aiokafka import TopicPartition
 from aiokafka.errors import KafkaError
 
-from tautolog.client.inheritance import CLEANUP, DEFAULT_BYTES, FOR_EVER, SIZE, inherited
+from tautolog.client.inheritance import CLEANUP, DEFAULT_BYTES, FOR_EVER, SIZE, Source, inherited
 from tautolog.client.protocol import Api
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages import api_keys
@@ -139,7 +139,7 @@ async def prepare(names: Names, cluster: KnownCluster, admin: Admin) -> int:
             f"the wait topic {names.wait} needs {LEVELS.stop} partitions, and has {count}: "
             "delete it if it is empty, and the worker creates it"
         )
-    return min(_check_configs(names.wait, wait.configs), _check_configs(names.due, due.configs))
+    return min(_check_configs(names.wait, wait), _check_configs(names.due, due))
 
 
 def _check_permissions(names: Names, cluster: KnownCluster) -> None:
@@ -169,11 +169,13 @@ async def missing(names: Names, cluster: KnownCluster) -> list[Wanted]:
     ]
 
 
-def _check_configs(name: str, configs: Mapping[str, str] | None) -> int:
+def _check_configs(name: str, topic: Source) -> int:
+    configs = topic.configs
     needed = ", ".join(f"{config}={value}" for config, value in NEEDED.items())
     if not configs:
         raise UsageError(
-            f"the worker cannot check that topic {name} keeps delayed messages ({needed}): grant it DescribeConfigs"
+            f"the worker cannot check that topic {name} keeps delayed messages ({needed}), "
+            f"because {topic.why_unknown}: grant it DescribeConfigs"
         )
     for config, value in NEEDED.items():
         if configs.get(config, value) != value:

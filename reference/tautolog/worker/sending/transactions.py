@@ -41,7 +41,7 @@ from tautolog.worker.connections import kafka
 from tautolog.worker.connections.cluster import KnownCluster
 from tautolog.worker.connections.failover import until_fenced
 from tautolog.worker.connections.limits import loop_time
-from tautolog.worker.connections.refusals import DENIED, OF_SIZE, DisconnectedError, describe
+from tautolog.worker.connections.refusals import DENIED, NOT_OF_CONTENT, OF_SIZE, DisconnectedError, describe
 from tautolog.worker.dead_letters import after_refusal, one_line
 from tautolog.worker.message import DeadLetter, Form, Record
 from tautolog.worker.partition.assigned import Assigned
@@ -315,8 +315,8 @@ class Transactions:
                 producer, error = await self._send_alone(partition.topic_partition, producer, record)
             if error is None:
                 largest[kind] = max(size, largest.get(kind, -1))
-            elif record.letter and record.letter.form == Form.PLACE_ONLY:
-                raise error  # it has no smaller form
+            elif record.letter and (record.letter.form == Form.PLACE_ONLY or error.errno in NOT_OF_CONTENT):
+                raise error  # it has no smaller form that would help
             else:
                 await self._store.save(
                     partition.with_epoch(_after_refusal(partition, offset, record, error)), partition.held
