@@ -21,7 +21,7 @@ _WRITER: Final = re.compile(
     r",store=(\w+),resets=(\d{1,19}),reset_to=(\d{1,19})(?:,topic=([\w.-]+))?(,once)?(,sent)?(,letters)?"
 )
 _INTENT: Final = re.compile(
-    r"reset(?: before=(\d{1,19}))?(?: again=(\d{1,19})|( keep))?( told)?( current)?(?=,store=|$)"
+    r"reset(?: before=(\d{1,19}))?(?: again=(\d{1,19})|( keep))?( told)?( current)?(?: ids=(old|new))?(?=,store=|$)"
 )
 
 
@@ -67,9 +67,10 @@ class Intent(NamedTuple):
         before: The offset of the last commit of a worker, if that is known.
         again: The messages from this offset on have no effect any more, and run again.
         keep: The finished messages stay finished.
-        is_told: The operator has given `--keep` or `--again`.
+        is_told: The operator has given `--keep`, `--again` or `--ids`.
         is_to_current: The operator has given `--to current`. Any other reset stays at the commit only by chance.
         writer: That of the last commit of a worker. One of 0.14 has none.
+        ids: The value of `--ids`: "old" if the ids of an earlier topic with this name count, or "new".
 
     """
 
@@ -79,6 +80,7 @@ class Intent(NamedTuple):
     is_told: bool = False
     is_to_current: bool = False
     writer: Writer | None = None
+    ids: str | None = None
 
     def __str__(self) -> str:
         words = ["reset"]
@@ -92,6 +94,8 @@ class Intent(NamedTuple):
             words.append("told")
         if self.is_to_current:
             words.append("current")
+        if self.ids:
+            words.append(f"ids={self.ids}")
         return " ".join(words) + str(self.writer or "")
 
 
@@ -114,7 +118,7 @@ def intent_of(metadata: str | None) -> Intent | None:
     if match is None:
         return None
     before, again = (None if digits is None else int(digits) for digits in match.group(1, 2))
-    return Intent(before, again, bool(match[3]), bool(match[4]), bool(match[5]), writer_of(metadata))
+    return Intent(before, again, bool(match[3]), bool(match[4]), bool(match[5]), writer_of(metadata), match[6])
 
 
 def is_of_old_worker(metadata: str | None) -> bool:

@@ -12,6 +12,7 @@ import pytest
 from aiokafka import AIOKafkaConsumer, AIOKafkaProducer, TopicPartition
 from redis.asyncio import Redis
 
+from support.sizes import sweep
 from tautolog.cli.errors import Problem
 from tautolog.cli.main import tautolog
 from tautolog.testing import simulated
@@ -280,6 +281,7 @@ async def test_skip_right_after_a_restore_does_not_hide_the_lost_effects(world):
         assert await bank.run() == "abc"
 
 
+@sweep()
 @pytest.mark.parametrize(("words", "entries"), [("2 --again", "ab"), ("latest --keep", "ab"), ("current --keep", "a")])
 @simulated(seeds=1, faults=())
 async def test_reset_that_happens_to_stay_at_the_commit_accepts_no_loss(world, words, entries):
@@ -324,6 +326,7 @@ async def test_worker_with_another_store_does_not_skip_the_rest_of_a_replay(worl
         assert bank.calls == [*"abcabc"]
 
 
+@sweep(each=["fault"])
 @pytest.mark.parametrize(
     ("guarantee", "fault"), [("at-least-once", "pause"), ("transactional", "pause"), ("at-least-once", "cut")]
 )
@@ -385,7 +388,7 @@ async def test_replay_of_a_worker_that_sends_needs_same_ids(world):
         assert sorted(bank.calls) == [*">>ss"]
 
 
-@pytest.mark.parametrize(("answer", "entries"), [(0, "abc"), (1, "aabbc")], ids=["keep", "again"])
+@pytest.mark.parametrize(("answer", "entries"), [(0, "abc"), (1, "aabbc")], ids=["old", "new"])
 @simulated(seeds=1, faults=())
 async def test_replaced_topic_with_old_records_needs_an_answer(world, monkeypatch, answer, entries):
     async with bank_in(world) as bank:
@@ -416,3 +419,82 @@ async def test_new_topic_with_new_records_runs_and_a_later_skip_is_no_answer(wor
         await bank.send("Xb")
         await bank.reset("2 --keep")
         assert await bank.run() == "aabb"
+
+
+@simulated(seeds=1, faults=())
+async def test_restored_topic_keeps_its_ids_after_a_topic_in_between(world):
+    async with bank_in(world) as bank:
+        bank.options = {"id": lambda payment: payment.value}
+        written_ms = int(time.time() * 1000)
+        await bank.send("ab")
+        await bank.run()
+        await bank.replace_topic()
+        await bank.send("c")
+        assert await bank.run() == "abc"
+        await bank.replace_topic()
+        await bank.send("abd", timestamp_ms=written_ms)
+        await bank.answer(await bank.run(), 0)
+        assert await bank.run() == "abcd"
+
+
+@simulated(seeds=1, faults=())
+async def test_restored_topic_does_not_get_the_ids_that_it_had_begun_to_reuse(world):
+    async with bank_in(world) as bank:
+        bank.options = {"id": lambda payment: payment.value}
+        await bank.send("ab")
+        await bank.run()
+        await bank.replace_topic()
+        written_ms = int(time.time() * 1000)
+        await bank.send("a")
+        assert await bank.run() == "aab"
+        await bank.replace_topic()
+        await bank.send("ab", timestamp_ms=written_ms)
+        await bank.answer(await bank.run(), 0)
+        assert await bank.run() == "aabb"
+
+
+@simulated(seeds=1, faults=())
+async def test_answer_before_a_question_counts_after_a_worker_has_opened_the_new_topic(world):
+    async with bank_in(world) as bank:
+        bank.options = {"id": lambda payment: payment.value}
+        await bank.send("ab")
+        await bank.run()
+        await bank.replace_topic()
+        await bank.run()
+        await bank.send("abc")
+        await bank.reset("earliest --ids old")
+        assert await bank.run() == "abc"
+
+
+async def stop_in_a_new_topic(bank):
+    """Return the question of a worker that has booked "b" of a new topic, beyond its commit."""
+    bank.options = {"id": lambda payment: "a" if payment.value == b"a" else None}  # a reset forgets automatic ids
+    bank.stuck, written_ms = "X", int(time.time() * 1000)
+    await bank.send("a")
+    await bank.run()
+    await bank.replace_topic()
+    await bank.send("Xb")
+    assert await bank.run() == "ab"
+    await bank.send("c", timestamp_ms=written_ms)
+    return await bank.run()
+
+
+@pytest.mark.parametrize("answer", [0, 1], ids=["old", "new"])
+@simulated(seeds=1, faults=())
+async def test_answer_about_a_replaced_topic_repeats_no_message_of_the_new_one(world, answer):
+    async with bank_in(world) as bank:
+        stop = await stop_in_a_new_topic(bank)
+        for _ in range(2):
+            await bank.answer(stop, answer)
+            assert await bank.run() == "abc"
+
+
+@pytest.mark.parametrize("answer", [0, 1], ids=["old", "new"])
+@simulated(seeds=1, faults=())
+async def test_answer_about_a_replaced_topic_leaves_an_earlier_replay_in_force(world, answer):
+    async with bank_in(world) as bank:
+        stop = await stop_in_a_new_topic(bank)
+        await bank.undo("b")
+        await bank.reset("earliest --again")
+        await bank.answer(stop, answer)
+        assert await bank.run() == "abc"

@@ -93,7 +93,7 @@ async def test_stop_never_counts_against_a_long_job_without_a_timeout(world, mon
     assert attempts == [1, 1, 1]
 
 
-@pytest.mark.parametrize("guarantee", size(["lease"], ["lease", "inbox", "transactional"]))
+@pytest.mark.parametrize("guarantee", size(["lease", "transactional"], ["lease", "inbox", "transactional"]))
 @simulated(seeds=1, faults=())
 async def test_handler_that_blocks_the_event_loop_until_its_partition_is_lost_uses_up_its_retries(world, guarantee):
     settings, attempts = await one_order(world, guarantee=guarantee), []
@@ -112,3 +112,31 @@ async def test_handler_that_blocks_the_event_loop_until_its_partition_is_lost_us
         world.host(name).run(work)
     assert "blocked the event loop" in await reason_of_dead_letter(settings)
     assert len(attempts) == 3
+
+
+@pytest.mark.parametrize("then", size(["awaits"], ["returns", "awaits", "raises"]))
+@simulated(seeds=1, faults=())
+async def test_worker_that_wakes_without_a_lease_keeps_the_crashes_that_later_owners_have_counted(world, then):
+    """With retries, a suspect that has run alone also wakes after the next owner has flagged its message."""
+    settings, attempts = await one_order(world, guarantee="transactional"), []
+
+    async def work():
+        worker = Worker("shop", **settings)
+
+        @worker.on("orders", retries=4)
+        async def process(order):
+            attempts.append(order.attempt)
+            time.sleep(25)  # noqa: ASYNC251  # the mistake of this handler
+            if then == "awaits":
+                await asyncio.sleep(0.1)
+            elif then == "raises":
+                raise ValueError("too late")
+
+        await worker.run()
+
+    for name in ("first", "second", "third"):
+        world.host(name).run(work)
+    reason = await reason_of_dead_letter(settings)
+    if then != "raises":
+        assert "blocked the event loop" in reason
+        assert attempts == [1, 1, 1, 4, 5]

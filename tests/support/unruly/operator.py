@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import re
 
 from aiokafka import AIOKafkaConsumer, TopicPartition
 from aiokafka.admin import NewPartitions, RecordsToDelete
@@ -10,6 +11,7 @@ from aiokafka.errors import InvalidPartitionsError, KafkaError, UnknownTopicOrPa
 
 from support.wire.admin import Admin
 from tautolog.client import redriving
+from tautolog.client.admin import intents
 from tautolog.client.dead_letter import DeadLetterRecord
 
 from .ledger import PartitionLife
@@ -53,19 +55,38 @@ class WorkerOperator:
         """Set the offset of a partition back."""
         log = self._any_log()
         place = TopicPartition(log.topic, log.partition)
-
-        async def commit():
-            async with AIOKafkaConsumer(
-                bootstrap_servers=self._bootstrap, group_id="shop", enable_auto_commit=False
-            ) as consumer:
-                consumer.assign([place])
-                await consumer.commit({place: offset})
-
         async with self._shop.stopped():
             committed = (await self.committed()).get(place, 0)
             offset = 0 if log.life else self._choose.randint(0, committed)  # it may be an offset of the deleted topic
-            await again(commit)
+            await self._commit({place: offset})
             self._ledger.resets.append((log, offset))
+
+    async def answer(self):
+        """Run `group reset --to current` with `--ids new` or `--again` if a worker has stopped with one of two questions.
+
+        It may have saved progress of a deleted topic after the new one got its first message. Or `reset` has chosen
+        the first unfinished offset, so it cannot tell what becomes of later messages. Any other stop fails the run.
+        """
+        asked = re.match(r"the (?:topic|offset) of .+ was (replaced|reset), and (?:has|later)", self._shop.question)
+        if not asked:
+            return
+        async with self._shop.stopped():
+            self._shop.question = ""
+            found = await self._as_admin(lambda admin: admin.committed("shop", self.places()))
+            commits = {place: intents.Commit(one.offset, one.metadata) for place, one in found.items()}
+            if asked[1] == "replaced":
+                places = [place for place in self.places() if self._ledger.lives[place.topic]]
+                choices = intents.Choices(again=False, ids="new")
+            else:
+                places = [place for place, commit in commits.items() if not commit.metadata]
+                choices = intents.Choices(again=True)
+            moves = {
+                place: intents.NewOffset(commits[place].offset if place in commits else 0, is_to_end=False)
+                for place in places
+            }
+            if moves:  # the topic of a reset may be deleted by now
+                plan = intents.plan("shop", moves, commits, choices, position="current")
+                await self._commit({place: (move.offset, plan.metadata[place]) for place, move in moves.items()})
 
     async def redrive(self):
         """Repair most causes of the dead letters, and send all of them back twice."""
@@ -156,6 +177,16 @@ class WorkerOperator:
                 return found
 
         return await again(read)
+
+    async def _commit(self, offsets):
+        async def commit():
+            async with AIOKafkaConsumer(
+                bootstrap_servers=self._bootstrap, group_id="shop", enable_auto_commit=False
+            ) as consumer:
+                consumer.assign(list(offsets))
+                await consumer.commit(offsets)
+
+        await again(commit)
 
     def _any_log(self):
         topic, partition = self._choose.choice(self.places())

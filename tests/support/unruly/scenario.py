@@ -38,6 +38,7 @@ async def play(world, seed, patience=240):
     for action in choose.sample(actions, len(actions)):
         await customers.send(choose.randint(6, 14))
         await asyncio.sleep(choose.uniform(0, 3))
+        await operator.answer()
         print(f"{world.now:9.3f} s  operator: {action}")  # noqa: T201  # the report of a failed seed has it
         await getattr(operator, action)()
     await world.healed()
@@ -56,6 +57,7 @@ async def _caught_up(world, operator, seconds):
     ends, deadline = await operator.ends(), world.now + seconds
     while world.now < deadline:
         await asyncio.sleep(1)
+        await operator.answer()
         if await operator.committed() == ends:
             return True
     return False

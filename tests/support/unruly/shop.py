@@ -10,6 +10,7 @@ from functools import partial
 
 from tautolog.client.redriving import REDRIVEN
 from tautolog.worker import Reject, Retry, Worker
+from tautolog.worker.errors import NeedsOperatorError
 
 from .ledger import ORDER_ID, Effect
 
@@ -33,6 +34,8 @@ class Shop:
         self.closed = False
         self.calm = False
         """No further handler hangs."""
+        self.question = ""
+        """Why a worker has last stopped for the operator."""
         self.latest = choose.random() < 0.25
         self.has_ids = {topic: ledger.guarantee != "transactional" and choose.random() < 0.9 for topic in TOPICS}
         self._world = world
@@ -80,7 +83,11 @@ class Shop:
             for topic, options in self._options.items():
                 worker.on(topic, id=_order_id if self.has_ids[topic] else None, **options)(handle)
             stopping = asyncio.create_task(self._stop_when_closed(worker))
-            await worker.run()
+            try:
+                await worker.run()
+            except NeedsOperatorError as error:
+                self.question = str(error)
+                raise
             if not stopping.done():  # SIGTERM
                 return
 

@@ -96,6 +96,11 @@ def _show(documents: list[dict[str, Any]], *, with_members: bool) -> None:
 )
 @click.option("--keep", is_flag=True, help="Workers do not repeat the later messages that they have finished.")
 @click.option("--again", is_flag=True, help="Workers repeat the later messages. A reset backwards means this.")
+@click.option(
+    "--ids",
+    type=click.Choice(["old", "new"]),
+    help="For a replaced topic: workers skip a message whose id the earlier topic had (old), or run it (new).",
+)
 @click.option("--same-ids", is_flag=True, help="Accept that receivers skip the unchanged records that a replay sends.")
 @click.option("--dry-run", is_flag=True, help="Print the change without making it.")
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON document.")
@@ -108,6 +113,7 @@ def reset(
     target: str,
     keep: bool,
     again: bool,
+    ids: str | None,
     same_ids: bool,
     dry_run: bool,
     as_json: bool,
@@ -118,9 +124,9 @@ def reset(
 
     For a group of workers, a reset that goes neither backwards nor to the end needs --keep or --again.
     """
-    if keep and again:
-        raise Usage("--keep and --again exclude each other")
-    choices = intents.Choices(again if keep or again else None, same_ids)
+    if keep + again + bool(ids) > 1:
+        raise Usage("--keep, --again and --ids exclude each other")
+    choices = intents.Choices(again if keep or again or ids else None, same_ids, ids)
     position = groups.parse_target(target, "--to")
     with connect(cluster, CHANGE_MS) as link:
         partitions = [partition for text in topics for partition in _partitions(link, text)]

@@ -144,7 +144,9 @@ def reset(
             "because a reset to its start offset would deliver finished records again"
         )
     if position == CURRENT and not (wanted := [partition for partition in wanted if partition in before]):
-        raise Failed(f"group {name} has no current offset in these partitions")
+        raise Failed(
+            f"group {name} has no current offset in these partitions: choose another position, such as earliest"
+        )
     outcomes = of_partitions(link.cluster, wanted, "the offset of")
     starts, ends = positions.available_bounds(link, outcomes)
     if previewed is not None:

@@ -31,10 +31,11 @@ class Commit(NamedTuple):
 
 
 class Choices(NamedTuple):
-    """The options of a reset. `again` is True for `--again`, False for `--keep`, and None for neither."""
+    """The options of a reset. `again` is True for `--again`, False for `--keep` and `--ids`, and otherwise None."""
 
     again: bool | None = None
     same_ids: bool = False
+    ids: str | None = None
 
 
 class NewOffset(NamedTuple):
@@ -130,7 +131,9 @@ def _require_same_ids(group: str, commits: Mapping[TopicPartition, Commit]) -> N
 def _intent(move: NewOffset, commit: Commit | None, choices: Choices, *, is_rebuild: bool) -> Intent | None:
     """Return None if nothing is known, as for a group of ordinary consumers."""
     last = _last_of(commit)
-    intent = Intent(last.before, is_told=choices.again is not None, writer=last.writer)
+    intent = Intent(last.before, is_told=choices.again is not None, writer=last.writer, ids=choices.ids)
+    if choices.ids and last.again is not None:  # it says nothing about the effects that an earlier reset has undone
+        return intent._replace(again=last.again)
     if choices.again is False:
         return intent._replace(keep=True)
     if choices.again or _is_backwards(move, last) or (is_rebuild and last.before is not None):

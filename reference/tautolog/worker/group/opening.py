@@ -41,7 +41,14 @@ from tautolog.worker.partition.leases import handover_of
 from tautolog.worker.partition.past import Past
 from tautolog.worker.store import Known, LeaseLost, Partition, Progress
 from tautolog.worker.store.base import of_own_ids
-from tautolog.worker.store.facts import LastSave, PartitionFact, load_facts, name_of_fact, name_of_last_save
+from tautolog.worker.store.facts import (
+    EarlierTopic,
+    LastSave,
+    PartitionFact,
+    load_facts,
+    name_of_fact,
+    name_of_last_save,
+)
 from tautolog.worker.store.passes import NO_PASSES, Passes, load_passes
 
 log = logging.getLogger("tautolog.worker")
@@ -386,6 +393,7 @@ class Opener:
                 past=past,
             )
             past.was_reset = self._standstills.watch(partition, pauses)
+            partition.flags.count_standstills = self._standstills.count
             self._truncations.pop((name, key), None)
             del self._unopened[name]
             opened.append(Opened(partition, topic.uuid, decision.known))
@@ -421,7 +429,7 @@ class Opener:
                 past.passes = passes.get(topic_id, NO_PASSES)
             past.earlier_topics = lineage.counting
             if lineage.counting and name.topic != source:  # a restored store may not know the topic of a due record
-                past.earlier_topics += (topic_id,)
+                past.earlier_topics += (EarlierTopic(topic_id),)
             if lineage.unsure_until_ms is not None and name.topic == source:
                 past.admits = self._admitting(name, topic_id, lineage.unsure_until_ms)
         return past

@@ -122,7 +122,7 @@ def replaced_topic(back_to: int | str | None = None) -> Question:
         "the topic of {names} was replaced, and has a record that is older than the last save for the earlier topic. "
         "Stop all workers. If it was restored or mirrored, so that the ids of the earlier topic count, run `{0}`. "
         "If the same ids stand for new messages, run `{1}`",
-        (answer._replace(option=KEEP), answer._replace(option=AGAIN)),
+        (answer._replace(option="--ids old"), answer._replace(option="--ids new")),
     )
 
 

@@ -3,7 +3,8 @@
 An id from `id=` or `once` contains the id of its topic. After a restore or a move to another cluster, the same payments
 come with a new topic id, and would be booked again. But a developer's new topic may begin with order 1 again, which
 must not be skipped. The timestamps tell most of these cases apart: a record that is newer than the last save for the
-earlier topic runs. At an older one the worker stops, until `--keep` or `--again` says whether the old ids count.
+earlier topic runs. At an older one the worker stops, until `--ids` says whether the old ids count.
+`--keep` and `--again` answer too, but they also decide on the messages of the new topic that have finished.
 
 That stop is recorded, so each later start meets it before it joins the group. `store/facts.py` lists the facts.
 """
@@ -30,7 +31,7 @@ class Lineage(NamedTuple):
     """What a topic inherits.
 
     Attributes:
-        counting: The ids of the earlier topics whose ids count.
+        counting: The earlier topics whose ids count.
         unsure_until_ms: A record up to this timestamp needs an operator's answer. It is None if none does.
         is_asked: A worker has met such a record, or the store was restored from before that could happen.
         facts: What must be recorded before a partition is opened, in this order.
@@ -38,7 +39,7 @@ class Lineage(NamedTuple):
 
     """
 
-    counting: tuple[str, ...]
+    counting: tuple[EarlierTopic, ...]
     unsure_until_ms: int | None
     is_asked: bool
     facts: dict[str, str]
@@ -61,20 +62,21 @@ async def read(
     facts = await store.facts([of_name, of_earlier, of_asked, of_answer])
     new = {}
     answer = facts.get(of_answer)
-    # At any other time, the option belongs to an ordinary reset.
-    if answer is None and (of_asked in facts or of_earlier not in facts) and (answer := _answer_in(commits)):
+    if answer is None and (answer := _answer_in(commits, is_due=of_asked in facts or of_earlier not in facts)):
         new[of_answer] = answer
+    expired_ms = now_ms - KEEP_IDS_SECONDS * 1000
     if of_earlier in facts:
         earlier = [EarlierTopic(*fields) for fields in json.loads(facts[of_earlier])]
     else:
-        earlier = await _predecessors(store, facts.get(of_name), topic.id)
+        earlier = [old for old in await _predecessors(store, facts.get(of_name), topic.id) if old.time_ms > expired_ms]
         new[of_earlier] = json.dumps(earlier)
-    earlier = [old for old in earlier if (has_ids or old.once) and now_ms < old.time_ms + KEEP_IDS_SECONDS * 1000]
+    earlier = [old for old in earlier if (has_ids or old.once) and old.time_ms > expired_ms]
     latest = f"{topic.id} {len(topic.leaders)}"
     changed = {} if facts.get(of_name) == latest else {of_name: latest}
-    is_same_topic = [old.id for old in earlier] == [name]  # its brokers had no topic ids
+    counting = earlier if answer == KEEP else [old for old in earlier if not old.is_superseded]
+    is_same_topic = [old.id for old in counting] == [name]  # its brokers had no topic ids
     if answer == KEEP or is_same_topic:
-        return Lineage(tuple(old.id for old in earlier), None, is_asked=False, facts=new, latest=changed)
+        return Lineage(tuple(counting), None, is_asked=False, facts=new, latest=changed)
     until_ms = None if answer else max((old.time_ms for old in earlier), default=None)
     is_restored = of_earlier not in facts and any(_has_progress(commit, store_name) for commit in commits)
     return Lineage((), until_ms, until_ms is not None and (of_asked in facts or is_restored), new, changed)
@@ -104,26 +106,31 @@ def _has_progress(commit: OffsetAndMetadata, store_name: str) -> bool:
     return is_of_worker(commit.metadata) and writer is not None and writer.store == store_name and commit.offset > 0
 
 
-def _answer_in(commits: Iterable[OffsetAndMetadata]) -> str | None:
+def _answer_in(commits: Iterable[OffsetAndMetadata], *, is_due: bool) -> str | None:
+    """Unless an answer is due, `--keep` and `--again` belong to an ordinary reset."""
     for commit in commits:
         intent = intent_of(commit.metadata)
-        if intent and intent.is_told:
-            return KEEP if intent.keep else AGAIN
+        if intent and intent.is_told and (is_due or intent.ids):
+            do_count = intent.ids == "old" if intent.ids else intent.keep
+            return KEEP if do_count else AGAIN
     return None
 
 
 async def _predecessors(store: RetryingStore, latest: str | None, topic_id: str) -> list[EarlierTopic]:
-    """The topic that the group has last opened with this name, and those whose ids that has not rejected."""
+    """The topic that the group has last opened with this name, and the earlier ones that no answer has rejected."""
     if latest is None:
         return []
     old_id, count = latest.split()
     of_saves = [name_of_last_save(Partition(old_id, number)) for number in range(int(count))]
-    facts = await store.facts([*of_saves, f"earlier:{old_id}", f"answer:{old_id}"])
+    facts = await store.facts([*of_saves, f"earlier:{old_id}", f"asked:{old_id}", f"answer:{old_id}"])
     saves = [LastSave(*json.loads(facts[name])) for name in of_saves if name in facts]
     earlier = []
     if saves:
         earlier.append(EarlierTopic(old_id, max(save.time_ms for save in saves), any(save.once for save in saves)))
     answer = facts.get(f"answer:{old_id}")
+    older = [EarlierTopic(*fields) for fields in json.loads(facts.get(f"earlier:{old_id}", "[]"))]
     if answer == KEEP or (answer is None and not saves):
-        earlier += [EarlierTopic(*fields) for fields in json.loads(facts.get(f"earlier:{old_id}", "[]"))]
+        earlier += older
+    elif answer is None and f"asked:{old_id}" not in facts:
+        earlier += [old._replace(is_superseded=True) for old in older]
     return [old for old in earlier if old.id != topic_id]

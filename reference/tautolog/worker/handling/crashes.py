@@ -11,6 +11,12 @@ slow. So a worker becomes careful step by step:
 
 So a message is blamed for the third crash at the earliest, and never for one that another message may have caused.
 
+A handler that blocks the event loop until another worker takes over counts as a crash, but its process wakes later. If
+it then removed the flag of a later owner, the search would begin again, and with "transactional" the message would run
+for ever, because each owner is fenced before its commit. So a worker that has stood still, and that no lease fences,
+reads the flags before it changes them. Each owner counts one more crash, so a higher count shows the flag of a later
+one.
+
 The flags belong to a group, but any handler can end the process. So all workers of an event loop share the turn to run
 alone, and so do the handlers that an earlier membership has left running.
 """
@@ -78,17 +84,18 @@ class Crashes:
             partition.flags.flagged |= flags
             if flagged and pending.attempt > 1:
                 partition.unsaved.attempts |= dict.fromkeys(offsets, pending.attempt - 1)
+            standstills = partition.flags.count_standstills()
             await self.save(partition, flags)
             partition.flags.careful = watched
             if alone:
-                staying_alone = asyncio.create_task(self._stay_alone(partition, flags, ended, seconds))
+                staying_alone = asyncio.create_task(self._stay_alone(partition, flags, standstills, ended, seconds))
                 staying_alone.add_done_callback(lambda _: self.attempts.turn.release())
             try:
                 yield
             except Exception:
-                await self._end(partition, offsets, ended, staying_alone)
+                await self._end(partition, flags, standstills, ended, staying_alone)
                 raise
-            await self._end(partition, offsets, ended, staying_alone)
+            await self._end(partition, flags, standstills, ended, staying_alone)
         finally:
             self.attempts.running -= 1
             if watched:
@@ -128,19 +135,21 @@ class Crashes:
         return alone
 
     async def _stay_alone(
-        self, partition: Assigned, flags: Mapping[int, Note], ended: asyncio.Event, seconds: float
+        self, partition: Assigned, flags: Mapping[int, Note], standstills: int, ended: asyncio.Event, seconds: float
     ) -> None:
         """Wait for the end of a suspect's attempt. Take back the flag "alone" before any other attempt begins."""
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(seconds):
                 await ended.wait()
-        shared = {offset: flag._replace(running=Running.WITH_OTHERS) for offset, flag in flags.items()}
-        await self.save(partition, dict.fromkeys(flags, Note()) if ended.is_set() else shared)
+        own = await self._own_flags(partition, flags, standstills)
+        shared = {offset: flag._replace(running=Running.WITH_OTHERS) for offset, flag in own.items()}
+        await self.save(partition, dict.fromkeys(own, Note()) if ended.is_set() else shared)
 
     async def _end(
         self,
         partition: Assigned,
-        offsets: Sequence[int],
+        flags: Mapping[int, Note],
+        standstills: int,
         ended: asyncio.Event,
         staying_alone: asyncio.Task[None] | None,
     ) -> None:
@@ -148,9 +157,25 @@ class Crashes:
         ended.set()
         if staying_alone:
             await staying_alone
-        for offset in offsets:
+        for offset in await self._own_flags(partition, flags, standstills):
             if partition.flags.flagged.pop(offset, None):
                 partition.unsaved.notes[offset] = Note()
+
+    async def _own_flags(self, partition: Assigned, flags: Mapping[int, Note], standstills: int) -> Mapping[int, Note]:
+        """Forget the flags that a later owner has replaced, and return the others.
+
+        `standstills` is the count before their write.
+        """
+        if not flags or partition.held or partition.flags.count_standstills() == standstills:
+            return flags
+        stored = (await self._store.load([partition.log]))[partition.log].notes
+        own = {}
+        for offset, flag in flags.items():
+            if stored.get(offset, flag).crashes > flag.crashes:
+                partition.flags.flagged.pop(offset, None)
+            else:
+                own[offset] = flag
+        return own
 
 
 def _watch_after_long_attempt(partition: Assigned, begun: float) -> None:

@@ -268,8 +268,9 @@ def identify(partition: Assigned, messages: Sequence[Message]) -> dict[Message, 
             if text:
                 message._id_from_user = text  # noqa: SLF001  # the other attributes of `Message` are public
                 one.ids.append(text)
-                for topic_id in partition.past.earlier_topics:
-                    one.keys.append(key_of(topic_id, text))
+                for earlier in partition.past.earlier_topics:
+                    if earlier.counts_at(fetched_timestamp(message)):
+                        one.keys.append(key_of(earlier.id, text))
                 one.keys.append(key_of(_topic_id(partition, message), text))
         if message.origin and partition.held and not one.ids:
             one = _of_delayed(partition, message)

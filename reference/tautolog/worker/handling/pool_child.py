@@ -29,6 +29,7 @@ from tautolog.worker.errors import Reject, Retry, UnpicklableError, class_names,
 from tautolog.worker.message import CURRENT_ATTEMPT, Headers, Message, Outbox, Record
 from tautolog.worker.partition.past import Past
 from tautolog.worker.sending.sending import Outgoing, Sent
+from tautolog.worker.store.facts import EarlierTopic
 from tautolog.worker.telemetry import tracing
 
 LENGTH = Struct(">Q")
@@ -44,7 +45,7 @@ class Request(NamedTuple):
     batch: bool
     transactional: bool
     span: Headers
-    earlier_topics: tuple[str, ...] = ()
+    earlier_topics: tuple[EarlierTopic, ...] = ()
 
 
 class Log(NamedTuple):

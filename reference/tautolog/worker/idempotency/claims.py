@@ -9,9 +9,10 @@ from collections.abc import Sequence
 
 from tautolog.worker.dead_letters import fingerprint, record_id
 from tautolog.worker.handling.ids import key_of
-from tautolog.worker.message import Message, id_from_user
+from tautolog.worker.message import Message, fetched_timestamp, id_from_user
 from tautolog.worker.sending.own_connections import Steps
 from tautolog.worker.store.base import KEEP_IDS_SECONDS, hash_of
+from tautolog.worker.store.facts import EarlierTopic
 from tautolog.worker.store.postgresql.text import stored
 
 IDLE_TIMEOUT = "60s"
@@ -48,14 +49,15 @@ def hash_for(message: Message, step: str, in_topic: str | None = None) -> int:
 
 
 def claim(
-    group: str, messages: Sequence[Message], step: str, earlier_topics: Sequence[str] = ()
+    group: str, messages: Sequence[Message], step: str, earlier_topics: Sequence[EarlierTopic] = ()
 ) -> Steps[list[Message]]:
     """Insert the ids, and return the messages that had none, not even in an earlier topic."""
     name, by_hash = stored(group), dict[int, Message]()
     for message in messages:
         by_hash.setdefault(hash_for(message, step), message)
     hashes = {
-        message: {number, *(hash_for(message, step, topic_id) for topic_id in earlier_topics)}
+        message: {number}
+        | {hash_for(message, step, old.id) for old in earlier_topics if old.counts_at(fetched_timestamp(message))}
         for number, message in by_hash.items()
     }
     wanted = sorted(set[int]().union(*hashes.values()))  # sorted, so that two batches cannot deadlock

@@ -104,6 +104,7 @@ class CrashFlags:
         flagged: The flags of the attempts that have not ended.
         urgent: The notes that attempts wait for.
         saving: The lock for their write.
+        count_standstills: Returns the number of long pauses of the process so far (`group/standstills.py`).
 
     """
 
@@ -116,6 +117,7 @@ class CrashFlags:
     flagged: dict[int, Note] = attrs.Factory(dict)
     urgent: dict[int, Note] = attrs.Factory(dict)
     saving: asyncio.Lock = attrs.Factory(asyncio.Lock)
+    count_standstills: Callable[[], int] = lambda: 0
 
     def withdraw(self) -> dict[int, Note]:
         """Remove the flags, and return the notes that say that these attempts have not caused a crash."""

@@ -7,6 +7,7 @@ from collections.abc import Awaitable, Callable, Sequence
 import attrs
 
 from tautolog.worker.message import Message
+from tautolog.worker.store.facts import EarlierTopic
 from tautolog.worker.store.passes import NO_PASSES, Passes
 
 
@@ -42,7 +43,7 @@ class Past:
         restarts: That number of the `PartitionFact`, at the opening.
         old_end: A record below this offset gets the id of its place, because a redriven copy of it may exist.
         passes: The resets of the subscription's topic that concern ids without a place.
-        earlier_topics: The ids of the replaced topics whose ids from `id=` and `once` count, too.
+        earlier_topics: The replaced topics whose ids from `id=` and `once` count, too.
         admits: If the topic was replaced: whether these fetched messages may run. If not, the worker stops.
         was_reset: Await it before each write to the store, and write nothing if it is true (`group/standstills.py`).
         is_void: The store or the commit has changed under this worker, so nothing more may be saved.
@@ -56,7 +57,7 @@ class Past:
     restarts: int = 0
     old_end: int = 0
     passes: Passes = NO_PASSES
-    earlier_topics: tuple[str, ...] = ()
+    earlier_topics: tuple[EarlierTopic, ...] = ()
     admits: Callable[[Sequence[Message]], bool] | None = None
     was_reset: Callable[[], Awaitable[bool]] = _never
     is_void: bool = False

@@ -31,6 +31,7 @@ from tautolog.worker.connections.letter_topics import (
 )
 from tautolog.worker.connections.producer import Producer
 from tautolog.worker.connections.refusals import AnswerError, RefusedError, ThrottledError, describe, topic_error
+from tautolog.worker.connections.retries import LONGEST_BACKOFF_SECONDS
 from tautolog.worker.delay import topics as delay_topics
 from tautolog.worker.errors import UsageError, WorkerError, first_of
 from tautolog.worker.group import topics
@@ -60,6 +61,8 @@ log = logging.getLogger("tautolog.worker")
 
 CONNECT_SECONDS = 15.0
 """The timeout for Kafka and the store at the start. Later, the worker waits without a timeout."""
+FIRST_PAUSE_SECONDS = 0.5
+"""The pause after the first failed attempt to start. It grows, because each attempt opens several new connections."""
 REJOIN_SECONDS = 10.0
 
 Result = TypeVar("Result")
@@ -313,6 +316,7 @@ async def connect(
 ) -> Result | None:
     """Repeat a call until it succeeds, or the worker is stopped. After `CONNECT_SECONDS` raise `WorkerError` with this text."""
     last: Exception | None = None
+    pause_seconds = FIRST_PAUSE_SECONDS
     try:
         async with asyncio.timeout(CONNECT_SECONDS) as limit:
             while stopping is None or not stopping.is_set():
@@ -327,7 +331,8 @@ async def connect(
                         await asyncio.wait_for((stopping or asyncio.Event()).wait(), error.seconds)
                 except (KafkaError, StoreUnavailable) as error:
                     last = error
-                    await asyncio.sleep(0.5)
+                    await asyncio.sleep(pause_seconds)
+                    pause_seconds = min(2 * pause_seconds, LONGEST_BACKOFF_SECONDS)
     except TimeoutError:
         raise WorkerError(failure if last is None else f"{failure}: {last}") from last
     return None

@@ -27,8 +27,8 @@ async def missing_target(target: str, subscriptions: Mapping[str, Subscription],
     for name in existing:
         if sources[name].configs is None:
             raise UsageError(
-                f"the target {target} must keep records as long as {name}, whose configs the worker may not read: "
-                f"grant it DescribeConfigs on {name}, or create {target}"
+                f"the target {target} must keep records as long as {name}, whose configs the worker may not read "
+                f"({sources[name].why_unknown}): grant it DescribeConfigs on {name}, or create {target}"
             )
     safety = inherited(list(sources.values()))
     needed = safety.needed

@@ -65,11 +65,19 @@ class LastSave(NamedTuple):
 
 
 class EarlierTopic(NamedTuple):
-    """A topic that had the same name, with the latest `LastSave` of its partitions."""
+    """A topic that had the same name, with the latest `LastSave` of its partitions.
+
+    It is superseded if a later topic has run without its ids, and no operator was asked.
+    """
 
     id: str
-    time_ms: int
-    once: bool
+    time_ms: int = 0
+    once: bool = False
+    is_superseded: bool = False
+
+    def counts_at(self, timestamp_ms: int) -> bool:
+        """Whether its ids apply to a record. A newer record may be from the later topic, which may have reused them."""
+        return not self.is_superseded or timestamp_ms <= self.time_ms
 
 
 def name_of_fact(partition: Partition) -> str:
