@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import inspect
 import sys
 import textwrap
 from importlib import import_module
@@ -17,10 +18,16 @@ def other_doubts(report):
     return [text for text in report.doubts if not text.startswith(TWO_COPIES)]
 
 
+def _index_modules():
+    """For the first traceback of a process, `inspect` resolves the path of each module. Forks inherit the result."""
+    inspect.getmodule(compile("", "<no module>", "exec"), "<no module>")
+
+
 class Project:
     """A folder that is the working directory and the first place for imports. `close` forgets its modules."""
 
     def __init__(self, root, monkeypatch):
+        _index_modules()
         self.root = root
         monkeypatch.chdir(root)
         monkeypatch.syspath_prepend(root)

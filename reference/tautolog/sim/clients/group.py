@@ -186,6 +186,12 @@ class Membership:
             for topic in (*self.topics, *self._unknown_topics)
         }
 
+    def _join_timeout_ms(self) -> int:
+        return self.max_poll_interval_ms + JOIN_GRACE_MS
+
+    def _sync_timeout_ms(self) -> int:
+        return self._join_timeout_ms()
+
     def _to_unjoined(self) -> None:
         self._epoch += 1
         self.phase = Phase.UNJOINED
@@ -218,13 +224,12 @@ class Membership:
                 protocols,
             )
 
-        wait_ms = self.max_poll_interval_ms + JOIN_GRACE_MS
         self.client.call(
             coordinator,
             JOIN_GROUP,
             request,
             lambda outcome: self._joined(coordinator, epoch, outcome),
-            timeout_ms=wait_ms,
+            timeout_ms=self._join_timeout_ms(),
         )
 
     def _joined(self, coordinator: Destination, epoch: int, outcome: Outcome) -> None:
@@ -293,7 +298,7 @@ class Membership:
                 assignments,
             )
 
-        wait_ms = self.max_poll_interval_ms + JOIN_GRACE_MS
+        wait_ms = self._sync_timeout_ms()
         self.client.call(
             coordinator, SYNC_GROUP, request, lambda outcome: self._synced(epoch, outcome), timeout_ms=wait_ms
         )

@@ -101,6 +101,7 @@ class Explorer:
         self._place = place
         self._root = root
         self._say = say
+        self._finished: list[Result] = []  # the runs since the last fork
         self._examples = _examples_of(settings)
         with without_collections():
             load_compiled()
@@ -157,6 +158,13 @@ class Explorer:
                     return result, output
         return None
 
+    def _warm_up(self) -> None:
+        """Load what the finished runs have needed, so that the next forks need not. The last run has no next fork."""
+        while self._finished:
+            result = self._finished.pop(0)
+            compile_all(result.codecs)
+            preload(result.files)
+
     def runs(
         self, wanted: Iterable[Conditions | tuple[int, Sequence[Fault] | None]], *, drawn: bool = False
     ) -> Generator[tuple[Result, str], None, None]:
@@ -170,6 +178,7 @@ class Explorer:
 
         def jobs() -> Iterable[Callable[[], Any]]:
             for conditions in wanted:
+                self._warm_up()
                 started.append((Conditions(*conditions), Path(tempfile.mkdtemp(prefix="tautolog-seed-"))))
                 yield partial(job, *started[-1])
 
@@ -179,8 +188,7 @@ class Explorer:
                     conditions, place = started.pop(0)
                     shutil.rmtree(place, ignore_errors=True)
                     result = attrs.evolve(Result(**answer), inputs=conditions.inputs or {})
-                    compile_all(result.codecs)
-                    preload(result.files)
+                    self._finished.append(result)
                     yield result, output
         except RunDied as death:
             conditions, place = started[0]

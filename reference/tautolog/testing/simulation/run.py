@@ -32,7 +32,7 @@ from tautolog.sim.world import World
 from tautolog.testing.application.check import BLIND_SPOTS, chosen
 from tautolog.testing.simulation.blocking import never_awaited
 from tautolog.testing.simulation.programs import Launcher, Prepared
-from tautolog.testing.simulation.runtime import loading
+from tautolog.testing.simulation.runtime import anyio_threads, loading
 from tautolog.testing.simulation.runtime.application import Application, Launch
 from tautolog.testing.simulation.runtime.folder import Folder
 from tautolog.testing.simulation.runtime.injector import DEFAULT, KILLED, Injector
@@ -230,8 +230,15 @@ def _simulate_python(world: World, launcher: Launcher, folder: Folder, log: _Log
         ExitStack(), threads.install() | sockets.install() | selecting.install() | refuse(folder.project)
     )
     state.install()
-    launcher.modules.on_library = refuse_library
+    anyio_threads.install()
+    launcher.modules.on_library = _on_library
     launcher.install()
+
+
+def _on_library(name: str) -> None:
+    refuse_library(name)
+    if name == anyio_threads.BACKEND:
+        anyio_threads.install()
 
 
 def run(test: Prepared, settings: Settings, conditions: Conditions, place: Path, *, drawn: bool = False) -> Result:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import difflib
+import json
 import random
 import threading
 import time
@@ -78,6 +79,32 @@ def test_loop_around_poll_keeps_another_thread_out_for_long_but_not_for_ever(wor
             consumer.poll(0.02)
             polls += 1
     assert polls > 200
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("state", "connecting_s", "seconds"), [("wait-join", 1.2, 23), ("wait-sync", 0, 9)])
+def test_member_waits_for_a_silent_coordinator_as_long_as_with_librdkafka(project, state, connecting_s, seconds):
+    def test(world):
+        kafka, times = world.kafka(topics={"orders": 1}), []
+
+        def note(statistics):
+            if json.loads(statistics)["cgrp"]["join_state"] == state:
+                times.append(world.now)
+
+        def consume():
+            config = {"bootstrap.servers": kafka.bootstrap, "group.id": "g", "statistics.interval.ms": 100}
+            consumer = Consumer(config | {"session.timeout.ms": 6000, "max.poll.interval.ms": 20_000}, stats_cb=note)
+            consumer.subscribe(["orders"])
+            consumer.poll()
+
+        world.host("shop").run(consume).slow_down(0.3)  # so the broker is paused before the request arrives
+        assert world.until(lambda: times)
+        time.sleep(connecting_s)
+        kafka.brokers[0].pause()
+        time.sleep(30)
+        assert times[-1] - times[0] == pytest.approx(seconds, abs=0.5)
+
+    assert not project.failure(test)
 
 
 def copy_in_transactions(bootstrap, name, protocol):

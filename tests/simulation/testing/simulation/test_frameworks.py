@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import sqlite3
 import sys
+import time
 from contextlib import closing
 
 import pytest
@@ -31,7 +32,9 @@ def charged():
         return database.execute("SELECT id FROM charge").fetchall()
 
 
-def each_order_is_charged(*program, encode=lambda _world, order: json.dumps(order)):
+def each_order_is_charged(
+    *program, encode=lambda _world, order: json.dumps(order), then=lambda _kafka: None, has_group=True
+):
     """A test that also kills the program once by itself, because a seed may draw no kill."""
 
     def test(world):
@@ -47,11 +50,39 @@ def each_order_is_charged(*program, encode=lambda _world, order: json.dumps(orde
             if number == ORDERS // 2:
                 assert world.until(charged)
                 shop.restart()
-        world.healed()
-        world.until(lambda: len(charged()) == ORDERS, 120)
+        then(kafka)
+        if has_group:
+            world.settled(120)  # it does not count the five minutes that a client waits for a join lost in a power cut
+        else:
+            world.healed()
+            world.until(lambda: len(charged()) == ORDERS, 120)
         assert charged() == [(number,) for number in range(ORDERS)]
 
     return test
+
+
+def test_service_has_time_for_a_join_that_a_power_cut_has_taken(project):
+    project.write(
+        store=STORE,
+        service="""
+        import json
+
+        from confluent_kafka import Consumer
+        from store import save
+
+        consumer = Consumer({"bootstrap.servers": "localhost:9092", "group.id": "shop", "auto.offset.reset": "earliest"})
+        consumer.subscribe(["orders"])
+        while True:
+            save(json.loads(consumer.poll().value()))
+        """,
+    )
+
+    def cut_power(kafka):
+        time.sleep(1)  # the join of the second run waits until the session of the first has ended
+        kafka.brokers[0].power_off()
+        kafka.brokers[0].restart()
+
+    assert not project.failure(each_order_is_charged("service", then=cut_power), limit_seconds=FAULTS["limit_seconds"])
 
 
 def test_arroyo(project):
@@ -102,7 +133,7 @@ def test_bytewax(project):
     """Its engine waits in real time whenever Kafka has no record, so the faults are short."""
     project.write(store=STORE, flow=FLOW)
     settings = FAULTS | {"fault_seconds": 1, "faults": ["kill"]}
-    assert not project.failure(each_order_is_charged("bytewax.run", "flow:flow"), **settings)
+    assert not project.failure(each_order_is_charged("bytewax.run", "flow:flow", has_group=False), **settings)
 
 
 @has_bytewax

@@ -10,18 +10,24 @@ import queue
 import shutil
 import signal
 import sqlite3
+import sys
 import threading
 import time
 import uuid
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
+from functools import partial
 from pathlib import Path
 
+import anyio
 import pytest
 import redis
 
+from support.sizes import size
 from tautolog.sim import plan as plans
 from tautolog.sim.faults import Fault
+from tautolog.sim.shrinking import RUNS
+from tautolog.testing.simulation import exploring
 from tautolog.testing.simulation.exploring import Explorer
 from tautolog.testing.simulation.run import Settings
 
@@ -215,6 +221,37 @@ def test_pool_that_hosts_share_works_after_a_kill_and_an_exit(project):
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("is_imported", [False, True], ids=["a host imports the pool", "pytest imports the pool"])
+def test_each_process_has_its_own_worker_threads_of_anyio(project, monkeypatch, is_imported):
+    if is_imported:
+        anyio.run(anyio.sleep, 0)
+    else:
+        monkeypatch.delitem(sys.modules, "anyio._backends._asyncio", raising=False)
+        monkeypatch.setattr("anyio._core._eventloop.loaded_backends", {})
+
+    async def use_thread():
+        assert await anyio.to_thread.run_sync(os.getpid) == os.getpid()
+
+    async def serve():
+        await use_thread()
+        await anyio.sleep(2)
+
+    def test(world):
+        host = world.host("service").run(serve)
+        wait(1)
+        host.kill()  # its thread is idle
+        host.restart()
+        wait(1)
+        world.host("neighbor").run(use_thread).result()
+        host.result()
+        host.restart()  # after an exit
+        host.result()
+        anyio.run(use_thread)
+
+    assert not project.failure(test, limit_seconds=30)
+
+
+@pytest.mark.slow
 def test_log_names_the_line_at_which_a_program_failed(project):
     project.write(billing="def main():\n    int('x')")
     found = project.failure(lambda world: world.host("billing").run("billing:main").result(), limit_seconds=1)
@@ -375,7 +412,9 @@ def in_redis(name, number):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("add", [in_sqlite, in_file, in_redis])
-def test_kill_falls_between_two_effects_and_the_plan_repeats_it(project, add):
+def test_kill_falls_between_two_effects_and_the_plan_repeats_it(project, add, monkeypatch):
+    monkeypatch.setattr(exploring, "shrink", partial(exploring.shrink, runs=size(0, RUNS)))
+
     def program():
         for number in sorted(set(range(10)) - add("seen", None)):
             add("seen", number)

@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 from aiokafka import AIOKafkaProducer
 
+from support.sizes import size
 from tautolog.sim import plan as plans
 from tautolog.testing.simulation.exploring import Explorer
 from tautolog.testing.simulation.run import Settings
@@ -22,7 +23,7 @@ async def scenario(world):
     spec = importlib.util.spec_from_file_location("popular_worker", EXAMPLE)
     module = importlib.util.module_from_spec(spec)
     spec.loader.exec_module(module)
-    cluster, store = await world.kafka(brokers=3, topics={"orders": 2}), await world.redis()
+    cluster, store = await world.kafka(brokers=size(1, 3), topics={"orders": 2}), await world.redis()
     charged = []
 
     async def charge(order):

@@ -299,7 +299,7 @@ class Application(ProgramProcess):
             end()
 
     async def _exit(self) -> None:
-        """Cancel the remaining tasks as `asyncio.run` does, because the threads of anyio end with them."""
+        """Cancel the remaining tasks as `asyncio.run` does, because the threads of older anyio end with them."""
         others = sorted(asyncio.all_tasks() - {asyncio.current_task()}, key=hash)
         for task in others:
             task.cancel()

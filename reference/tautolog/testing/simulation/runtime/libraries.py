@@ -37,6 +37,7 @@ _WITHOUT_STATE: Final = (
     "cramjam crc32c google_crc32c lz4 snappy zstandard re2 authlib joserfc fastapi.openapi.models"
 )
 """An application keeps its state in their objects, and their own variables are constants and caches.
+The exception is anyio's pool of threads, which `anyio_threads` replaces.
 
 The last one only describes OpenAPI, and is the slowest part of FastAPI's import.
 """

@@ -17,6 +17,8 @@ These rules of librdkafka surprise applications, so the clients follow them:
 * Without `enable.idempotence`, a retry can write a record twice or out of order.
 * A consumer loses its partitions after `max.poll.interval.ms` without a poll, or `session.timeout.ms` without a
   response to its heartbeats. Their stored offsets are not committed.
+* A consumer sends no heartbeats while it joins. If the coordinator loses its power then, the consumer notices that only
+  after `max.poll.interval.ms`.
 * If a rebalance callback raises, `poll` and `consume` still take their records and store the offsets, and raise afterwards. If `on_commit`
   raises, `consume` drops the next record and ends. If a delivery callback raises in `commit_transaction`, the transaction can still commit.
 * `consume` runs callbacks in the middle of a batch, and an error such as `_MAX_POLL_EXCEEDED` can be at any place in it.

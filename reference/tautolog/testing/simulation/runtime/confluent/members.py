@@ -6,12 +6,15 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any
+from typing import Any, Final
 
 from tautolog.protocol.topic_partition import TopicPartition
 from tautolog.sim.clients.consumer_membership import ConsumerMembership
 from tautolog.sim.clients.group import Membership, Phase
 from tautolog.sim.clients.link import Outcome
+
+GRACE_MS: Final = 3000
+"""What librdkafka adds to the time that the coordinator may take for JoinGroup and SyncGroup."""
 
 
 class ClassicMember(Membership):
@@ -72,6 +75,12 @@ class ClassicMember(Membership):
             self.leave(left)
             if len(self.client.outbox) == requests:
                 left()
+
+    def _join_timeout_ms(self) -> int:
+        return self.max_poll_interval_ms + GRACE_MS
+
+    def _sync_timeout_ms(self) -> int:
+        return self.session_timeout_ms + GRACE_MS
 
     def _pause(self) -> None:
         super()._pause()
