@@ -21,6 +21,7 @@ import itertools
 import multiprocessing
 import time
 from collections.abc import Callable, Iterator
+from functools import cache
 from typing import Any
 
 import attrs
@@ -37,6 +38,8 @@ from tautolog_spec.language.models import Action, Implied, Invariant, Lemma, Mod
 RESOURCE_LIMITS = tuple(millions * 1_000_000 for millions in (2, 2, 4, 4, 8, 8, 16, 64))
 """The limit of each attempt at a query; a million is about a second. Each attempt has another seed, because an unlucky search can take
 a hundred times as long as a usual one."""
+_LARGE_BLOCK = 30 * 2**20
+"""More than a context of z3 needs, and less than the 32 MiB up to which glibc adapts its thresholds."""
 
 
 @attrs.frozen
@@ -131,10 +134,21 @@ def limited_solver(context: Any, timeout_ms: int | None) -> Any:
     return solver
 
 
+@cache
+def _keep_freed_memory() -> None:
+    """Free a large block, after which glibc keeps twice as much free memory.
+
+    Otherwise it returns the memory of each context to the system, and the page faults of the next one cost as much as a
+    usual query.
+    """
+    bytes(_LARGE_BLOCK)
+
+
 class Prover:
     """Checks the obligations of one model."""
 
     def __init__(self, model: Model, timeout_ms: int | None = None) -> None:
+        _keep_freed_memory()
         self.translation = Translation(model.without())
         self.model = self.translation.model
         self.timeout_ms = timeout_ms

@@ -1,6 +1,7 @@
 """Seeds with faults beyond the guarantees hold, and their check blames the cluster for what it removes, but not for what a fault takes."""
 
 import json
+from functools import cache
 
 import pytest
 
@@ -44,15 +45,25 @@ def run(faults, *, brokers=1, focus=Focus.HEALING, clients=("producer-1",), with
     return make_run(Seeded(1), HEALING, None, seed=1, mix=mix, **options).execute()
 
 
+@cache
+def healing(seed):
+    return run_seed(seed, HEALING)
+
+
 @pytest.mark.parametrize("seed", seeds(2, 20))
 def test_seed_holds(seed):
-    result = run_seed(seed, HEALING)
+    result = healing(seed)
     assert not result.outcome, f"{result.verdict.reason}; {result.replay}"
 
 
 def test_saved_plan_gives_the_run_of_its_seed():
-    result = run_seed(1, HEALING)
+    result = healing(1)
     assert run_plan(from_json(json.loads(result.plan.text()))).digest == result.digest
+
+
+def test_run_without_a_result_in_its_history_holds_only_if_it_has_checked_other_batches():
+    assert str(run([], clients=("founder", "writer")).outcome) == "holds"
+    assert str(run([], clients=("founder",)).outcome) == "unknown"
 
 
 def test_fault_that_takes_the_last_copy_is_not_blamed_on_the_cluster():

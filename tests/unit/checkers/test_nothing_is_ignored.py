@@ -233,3 +233,13 @@ def test_record_that_is_delivered_again_may_have_another_outcome():
     assert check_history(guarantee("at-least-once") + first + takeover + second).holds
     for name, events in ("at-least-once", takeover + first + second), ("exactly-once", first + takeover + second):
         assert check_history(guarantee(name) + events).forbidden == ("processed-and-dead-lettered",)
+
+
+def test_takeover_explains_no_dead_letter_that_was_begun_before_it():
+    processed = op("process", ["x", 0], group="billing")
+    begin, end = op("dead-letter", ["x", 0], process=1, group="billing")
+    takeover = op("assigned", ["x"], process=2, group="billing") + op(
+        "dead-letter", ["x", 0], process=2, group="billing"
+    )
+    events = [*guarantee("at-least-once"), *processed, begin, *takeover, end]
+    assert check_history(events).forbidden == ("processed-and-dead-lettered",)

@@ -81,7 +81,7 @@ def _both_outcomes(
     restarts = [position for position, event in enumerate(history.events) if _may_redeliver(event)]
     for record in records:
         group, key, offset = record
-        outcomes = processed[record][0], dead_lettered[record][0]
+        outcomes = [min(calls[record], key=lambda outcome: outcome.call) for calls in (processed, dead_lettered)]
         first, second = sorted(outcome.call for outcome in outcomes)
         allows_duplicates = CONSUMED_TWICE not in history.rules.forbidden or history.excuses(CONSUMED_TWICE, group)
         if allows_duplicates and bisect(restarts, first) < bisect(restarts, second):

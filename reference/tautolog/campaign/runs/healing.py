@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import attrs
+
 from tautolog.campaign.healing.ending import HealingEnding
 from tautolog.campaign.healing.workload import HEALING_RULES, Healing
 from tautolog.campaign.profiles import Profile
@@ -10,6 +12,7 @@ from tautolog.campaign.runs.swarm import DrawnRun
 from tautolog.campaign.swarm.features import Mix
 from tautolog.invariants.choice import Checks
 from tautolog.sim.choices import Choices
+from tautolog_checkers.verdict import Outcome, Verdict, nothing_to_check
 
 
 class HealingRun(DrawnRun):
@@ -21,6 +24,7 @@ class HealingRun(DrawnRun):
         super().__init__(choices, profile, mix, options)
         self.participants = Healing(self.world, self.shared, self.mix, self._make_broker)
         self.checks = Checks.ALL
+        self._has_checked_batches = False
         self._attach([self.participants.observer])
 
     def _rules(self) -> str:
@@ -34,4 +38,12 @@ class HealingRun(DrawnRun):
     def _end(self) -> list[str]:
         ending = HealingEnding(self.participants, self.nemesis)
         self._attached.run([lambda _: ending.run()])
+        self._has_checked_batches = bool(self.participants.ledger.owed())
         return []
+
+    def _check_history(self) -> Verdict:
+        """The ending also checks the batches of clients that keep no history, so the history may have no result."""
+        verdict = super()._check_history()
+        if self._has_checked_batches and verdict.reason in {nothing_to_check(0), nothing_to_check(1)}:
+            return attrs.evolve(verdict, outcome=Outcome.HOLDS, reason="the cluster accounts for its records")
+        return verdict

@@ -24,7 +24,7 @@ def due(facts: Facts) -> Iterator[Due]:
             yield from _unused_transactional_id_expires(name, transaction, facts)
     for name, group in broker.groups.groups.items():
         if _can_write(broker.groups.journal, name):
-            yield from _rebalance_waits_only_for_its_timeout(group)
+            yield from _rebalance_waits_only_for_its_timeout(group, facts)
             yield from _empty_group_expires(name, group, facts)
 
 
@@ -56,16 +56,17 @@ def _described(name: str, transaction: Transaction) -> str:
     return f"transaction {name} of epoch {transaction.epoch}, changed at {transaction.updated_ms},"
 
 
-def _rebalance_waits_only_for_its_timeout(group: Group) -> Iterator[Due]:
+def _rebalance_waits_only_for_its_timeout(group: Group, facts: Facts) -> Iterator[Due]:
     """A classic group removes a member that does not join or sync in time, because all other members wait for it."""
     if not isinstance(group, ClassicGroup):
         return
     subject = f"group {group.group_id} in generation {group.generation}"
     timeout_ms = group.rebalance_timeout_ms()
+    join_timeout_ms = max(timeout_ms, facts.join_timeouts_ms.get(group.group_id, 0))
     for member in group.members.values():
         must_join = group.state is GroupState.PREPARING_REBALANCE and member.join is None
         if must_join and member.instance_id is None:  # a static member stays until its session ends
-            yield f"{subject} waits for the JoinGroup of {member.member_id}", timeout_ms
+            yield f"{subject} waits for the JoinGroup of {member.member_id}", join_timeout_ms
         elif member.member_id in group.pending_syncs:
             yield f"{subject} waits for the SyncGroup of {member.member_id}", timeout_ms
 

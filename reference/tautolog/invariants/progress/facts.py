@@ -6,6 +6,7 @@ from collections import Counter
 from collections.abc import Callable
 from typing import Any
 
+from tautolog.core.groups.classic.group import ClassicGroup
 from tautolog.core.partition.storage.folders import DELETED
 from tautolog.invariants.observer import Node, Replica
 from tautolog.invariants.progress.disturbances import Disturbances
@@ -24,8 +25,11 @@ class Facts:
         """How often its cleaner has visited any log."""
         self.deleted_folders: list[str] = []
         """The folders of its deleted replicas whose files may still exist."""
+        self.join_timeouts_ms: dict[str, int] = {}
+        """By classic group, the timeout with which its last rebalance began. The member that had it may be gone."""
         self._max_configs: dict[str, int] = {}
         probes.BROKERS_HEARTBEAT.around(node.broker.brokers, self._count_heartbeat)
+        probes.REBALANCES_PREPARE.before(node.broker.groups.rebalances, self._note_rebalance)
 
     def max_config(self, name: str) -> int:
         """The highest value that a rule has seen of a config, because a timer keeps the value with which it was set."""
@@ -54,6 +58,9 @@ class Facts:
             for folder in self.deleted_folders
             if any(name.startswith((f"{folder}/", folder + DELETED)) for name in on_disk)
         ]
+
+    def _note_rebalance(self, group: ClassicGroup, *_: Any) -> None:
+        self.join_timeouts_ms[group.group_id] = group.rebalance_timeout_ms()
 
     def _count_heartbeat(self, heartbeat: Callable[..., Any], body: Any, *rest: Any) -> Any:
         self.heartbeats[body.broker_id] += 1

@@ -124,6 +124,7 @@ def failure_of(kind, database=None):
 def test_stock_rules_are_shrunk_as_steps_and_not_by_hypothesis(monkeypatch):
     monkeypatch.setattr(BackgroundWork, "compact_internal_topics", lambda _: None)  # it takes two seconds here
     monkeypatch.setattr(shrinking, "MOST_REPLAYS", 2)
+    monkeypatch.setattr("hypothesis.core.global_force_seed", None)  # the seed of a night turns the database off
     kind, database = only_start(), InMemoryExampleDatabase()
     message = failure_of(kind, database)
     assert re.findall(r" s  (\w+)\(", message) == ["start_producer", "start_workload", "start_producer"]

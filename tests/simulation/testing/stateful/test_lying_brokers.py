@@ -5,6 +5,7 @@ import re
 import pytest
 
 from support.lies import parts, sets
+from support.sizes import sweep
 from tautolog.core.errors import InvariantBroken
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages import api_keys as keys
@@ -238,6 +239,7 @@ def test_story_holds_without_a_lie(protocol):
     assert story(protocol) == "holds"
 
 
+@sweep(each=["name", "protocol"])
 @pytest.mark.parametrize(("protocol", "config"), [("classic", None), ("consumer", {"cleanup.policy": "compact"})])
 @pytest.mark.parametrize("name", LIES)
 def test_lie_is_found_also_in_a_topic_that_the_checkers_do_not_get(name, protocol, config, lie):

@@ -2,12 +2,15 @@
 
 import pytest
 
+from tautolog.core.groups.offset_limits import OffsetLimits
 from tautolog.core.log.compaction import cleaner
 from tautolog.core.partition.purgatory import Purgatory
 from tautolog.core.runtime.runtime import Runtime
-from tautolog.protocol.messages.api_keys import FETCH, OFFSET_COMMIT, PRODUCE
+from tautolog.invariants.progress import deadlines
+from tautolog.protocol.messages.api_keys import FETCH, OFFSET_COMMIT, OFFSET_FETCH, PRODUCE
 from tautolog.protocol.messages.elect_leaders import ElectLeadersRequest, TopicPartitions
 from tautolog.protocol.messages.offset_commit import OffsetCommitResponse
+from tautolog.protocol.messages.offset_fetch import OffsetFetchRequest, OffsetFetchRequestTopic
 from tautolog.sim import requests
 from tautolog.sim.clients.process import ClientProcess
 from tautolog.testing import Cluster, SimulatedKafka
@@ -95,6 +98,60 @@ def test_request_that_a_deposed_leader_keeps_waiting_is_found(monkeypatch):
     monkeypatch.setattr(Purgatory, "abort_all", lambda purgatory: purgatory.awaiting_commit.clear())
     with pytest.raises(AssertionError, match=r"the Produce of shop .* has lost the leadership"):
         depose_a_leader_while_a_send_waits()
+
+
+def commit_an_offset_of_another_broker(cluster):
+    """Return the group's log on its coordinator, and the leader and the index of the partition that was read."""
+    processes = cluster._session.transport.world.processes
+    cluster.create_topic("orders", partitions=3, replicas=1)
+    cluster.start_producer("shop")
+    cluster.start_consumer("member", "billing", ["orders"])
+    broker = processes["broker-1"].node
+    coordinator = broker.groups.journal.partition("billing").leader
+    leader = min({*cluster.brokers} - {coordinator, broker.quorum.controller_id})
+    index = next(index for index in range(3) if cluster.leader("orders", index).value == leader)
+    cluster.send("shop", "orders", partition=index)
+    cluster.poll("member")
+    assert cluster.commit("member").ok
+    return processes[f"broker-{coordinator}"].node.groups.journal.partition("billing"), leader, index
+
+
+def fetch_an_offset_while_its_leader_is_paused(*, deposes):
+    target = SimulatedKafka(check_invariants=True, fsync="interval", config={"offsets.commit.timeout.ms": 800})
+    with Cluster(target) as cluster:
+        offsets, leader, index = commit_an_offset_of_another_broker(cluster)
+        admin = cluster._session.admin
+        (successor,) = {*cluster.brokers} - {offsets.node_id, leader}
+        request = OffsetFetchRequest("billing", [OffsetFetchRequestTopic("orders", [index])])
+
+        def fetch_without_waiting(now):
+            admin._node.now = now
+            admin._node.call(admin.brokers[offsets.node_id], OFFSET_FETCH, lambda _: request, lambda _: None, highest=7)
+
+        cluster.fault("pause", leader, for_ms=2900)
+        admin._host.act(fetch_without_waiting)
+        cluster.wait(20)
+        if deposes:
+            replicas = [successor, offsets.node_id, leader]
+            admin._ask(admin.brokers[successor], requests.reassign(offsets.topic, offsets.index, replicas))
+            election = ElectLeadersRequest(0, [TopicPartitions(offsets.topic, [offsets.index])])
+            admin._ask(admin.brokers[successor], election)
+        else:
+            cluster.wait(850)
+            cluster.commit("member", timeout_ms=0)  # the paused broker is in the ISR, so this is not committed
+        cluster.wait(2500)
+
+
+@pytest.mark.parametrize(
+    ("deposes", "finding"),
+    [(False, "but the limit is 1800 ms"), (True, "has lost the leadership .* but the limit is 1000 ms")],
+)
+def test_offset_fetch_may_wait_for_the_leader_of_its_partition_but_not_for_ever(monkeypatch, deposes, finding):
+    monkeypatch.setattr(deadlines, "_LOOK_INTERVAL_MS", 0)  # otherwise the excess may fall between two checks
+    fetch_an_offset_while_its_leader_is_paused(deposes=deposes)
+    monkeypatch.setattr(OffsetLimits, "ask", lambda *_: None)
+    with pytest.raises(AssertionError, match=f"the OffsetFetch of .* {finding}"):
+        fetch_an_offset_while_its_leader_is_paused(deposes=deposes)
 
 
 def compact():

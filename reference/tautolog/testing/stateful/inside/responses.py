@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Any, Final
 
+from tautolog.core.groups import offset_limits
 from tautolog.core.partition.partition import Partition
 from tautolog.core.runtime.node import Reply
 from tautolog.invariants.observer import Asked, Due, Node, Observer, Rule
@@ -22,7 +23,7 @@ _WRITES_OF_GROUPS: Final = frozenset(
         *(keys.CONSUMER_GROUP_HEARTBEAT, keys.SHARE_GROUP_HEARTBEAT),
     }
 )
-"""These wait only until the state of their group is committed."""
+"""After the time of `_leader_query_ms`, these wait only until the state of their group is committed."""
 _OF_REBALANCES: Final = frozenset({keys.JOIN_GROUP, keys.SYNC_GROUP})
 
 
@@ -43,14 +44,24 @@ class Responses(Rule):
             waits = f"the {api_name(asked.key)} of {asked.client_id} at {asked.at_ms} ms has no response"
             partitions = _awaited(node, asked)
             if partitions and not any(partition is not None and partition.leads for partition in partitions):
-                yield f"{waits}, although this broker has lost the leadership that it needs,", 0
+                yield f"{waits}, although this broker has lost the leadership that it needs,", _leader_query_ms(asked)
             if asked.key == keys.DELETE_RECORDS:
                 yield waits, max(asked.body.timeout_ms, 0)
             elif asked.key in _WRITES_OF_GROUPS:
-                limit_ms = node.broker.config.get_int("offsets.commit.timeout.ms")
+                limit_ms = _leader_query_ms(asked) + node.broker.config.get_int("offsets.commit.timeout.ms")
                 if asked.key == keys.OFFSET_COMMIT and node.broker.syncs_always:  # it outlasts slow syncs
                     limit_ms += node.broker.config.get_int("replica.lag.time.max.ms")
                 yield waits, limit_ms
+
+
+def _leader_query_ms(asked: Asked) -> int:
+    """How long a request may wait for other brokers before its coordinator decides the response.
+
+    An OffsetFetch first asks the leaders of its partitions whether the records below its offsets have survived.
+    """
+    if asked.key == keys.OFFSET_FETCH:
+        return offset_limits.TIMEOUT_MS
+    return 0
 
 
 def _awaited(node: Node, asked: Asked) -> list[Partition | None]:

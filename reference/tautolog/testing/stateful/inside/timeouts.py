@@ -24,6 +24,7 @@ timeouts of the quorum or of the brokers' sessions.
 * A commit, a heartbeat or a DeleteRecords gets its response: `offsets.commit.timeout.ms`, or the request's timeout.
   With `--fsync always`, a commit may need `replica.lag.time.max.ms` more.
 * A request that waits at a deposed leader or coordinator gets its response: at once.
+* An OffsetFetch has a second more in both cases, because it may first wait for the leaders of its partitions.
 * A preferred leader gets its partition back: `leader.imbalance.check.interval.seconds`.
 """
 
