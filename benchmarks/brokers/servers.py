@@ -257,6 +257,9 @@ class Ours(Brokers):
             yield other
         finally:
             other.stop()
+            shutil.rmtree(
+                other.folder, ignore_errors=True
+            )  # the next variant must find neither its ACLs nor its topics
 
 
 class _KafkaNode(kafka.ApacheKafka):
