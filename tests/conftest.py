@@ -3,6 +3,7 @@
 import fcntl
 import gc
 import itertools
+import logging
 import os
 import sys
 import zlib
@@ -17,11 +18,14 @@ from tautolog.common.descriptors import raise_limit
 from tautolog.core import api
 from tautolog.core.errors import IllegalChange
 from tautolog.core.runtime.runtime import Runtime
+from tautolog.testing.simulation.sim_hooks import runs_elsewhere
 
 collect_ignore_glob = ["support/*", "conformance/conversations/*", "conformance/[!t]*.py", "conformance/talk.py"]
 collect_ignore_glob += ["interop/docs/checks/*"]  # programs that the guides' tests run
 OPTIONAL_PLUGINS = {"timeout": ("timeout", ("timeout", "timeout_method")), "rerunfailures": ("flaky", ())}
 """The marker and the settings of each plugin that the README's installation lacks. Tests must run there, too."""
+WITH_SHARED_SERVERS = ("tests/interop/console/", "tests/interop/net/security/", "tests/interop/remote/")
+LAST_FILE = pytest.StashKey()
 PORT_IS_TAKEN = r"(?is)^(StartError|Refused|OSError): .*address already in use"
 
 # For the brokers that tests start: no test may pass over a contained exception.
@@ -89,9 +93,14 @@ def place_in_parallel_run(item):
     """The longest tests begin first. The other files get a fixed shuffle, so that some compute while others wait.
 
     In the order of the folders, only tests with real brokers would be left at the end, and the cores would idle.
+    The `@simulated` tests of the worker and the client stay together, because any other test ends their template.
+    So do the files that share servers, because each process starts its own, and these use CPU time until the end.
     """
     file = item.nodeid.partition("::")[0]
-    return not file.startswith(("tests/year/", "tests/interop/docs/")), zlib.crc32(file.encode())
+    is_long = file.startswith(("tests/year/", "tests/interop/docs/"))
+    is_forked = file.startswith(("tests/simulation/worker/", "tests/simulation/client/")) and runs_elsewhere(item)
+    neighbours = next(filter(file.startswith, WITH_SHARED_SERVERS), file)
+    return not is_long, not is_forked, zlib.crc32(neighbours.encode())
 
 
 @pytest.hookimpl(tryfirst=True)  # before pytest selects by markers
@@ -108,11 +117,19 @@ def pytest_collection_modifyitems(config, items):
     quick.mark_slow_tests(items)
 
 
-@pytest.fixture(scope="module", autouse=True)
-def _small_heap():
-    """Hide the objects of earlier modules from the garbage collector. With them, each full collection takes about a second."""
-    gc.collect()
-    gc.freeze()
+@pytest.hookimpl(tryfirst=True)
+def pytest_runtest_setup(item):
+    """Keep earlier modules from affecting this one. A fixture of the module would end the template of `@simulated`.
+
+    With their objects, each full collection of garbage takes about a second. A command that one of them has called may
+    have set the level of a logger, which would hide its lines from `caplog`.
+    """
+    if item.config.stash.get(LAST_FILE, None) != item.path:
+        item.config.stash[LAST_FILE] = item.path
+        gc.collect()
+        gc.freeze()
+        for name in ("tautolog", "kafka", "aiokafka"):
+            logging.getLogger(name).setLevel(logging.NOTSET)
 
 
 @pytest.fixture(autouse=True)

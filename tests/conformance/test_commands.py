@@ -14,6 +14,7 @@ from kafka import KafkaAdminClient, KafkaProducer
 
 from conformance import runner
 from conformance.cluster import Kafka, Ours
+from support.asking import ask_until
 from support.command import command
 from support.forking import Served
 from support.served import TIMEOUT_S, wait_for
@@ -110,7 +111,7 @@ class Operator:
         """A topic with 20 records, and with these replicas for its partitions."""
         with closing(KafkaAdminClient(bootstrap_servers=self.bootstrap)) as admin:
             admin.create_topics({name: {"assignments": dict(enumerate(replicas))}})
-        wait_for(lambda: self.replicas(name))
+        ask_until(lambda: self.replicas(name))
         records = [str(number) for number in range(20)]
         self.run(f"produce {name}", stdin="\n".join(records).encode())
         try:
@@ -123,7 +124,7 @@ class Operator:
     def stopped(self, number):
         self.brokers.stop(number)
         try:
-            wait_for(lambda: all(number not in one["in_sync"] for one in self.json("cluster")["partitions"]))
+            ask_until(lambda: all(number not in one["in_sync"] for one in self.json("cluster")["partitions"]))
             yield
         finally:
             self.brokers.start(number)
@@ -160,7 +161,7 @@ def test_replicas_are_balanced_drained_and_resized(operator):
         assert operator.replicas("orders") == [[1, 2]] * 6
         done = operator.json("cluster balance --throttle 10MB --at-once 3")
         assert (sorted(map(str, done["moves"])), done["throttle_removed"]) == (sorted(map(str, plan["moves"])), True)
-        wait_for(lambda: {(one["replicas"], one["leads"]) for one in operator.json("cluster")["brokers"]} == {(4, 2)})
+        ask_until(lambda: {(one["replicas"], one["leads"]) for one in operator.json("cluster")["brokers"]} == {(4, 2)})
         assert operator.run("cluster balance") == "the cluster is balanced\n"
 
         assert "too many replicas" in operator.run("cluster drain 2 3", 1)
@@ -220,7 +221,7 @@ def test_interrupted_move_keeps_its_throttle_until_it_is_cancelled_redirected_or
             assert {"moving", "broker-down"} <= operator.problems()
             assert "broker 3 is down" in operator.run("cluster balance", 1)
             assert operator.run("cluster moves --cancel") == "cancelled 1 move, and removed the throttle\n"
-            wait_for(lambda: lists() == ["", ""] and operator.replicas("slow") == [[1, 2]])
+            ask_until(lambda: lists() == ["", ""] and operator.replicas("slow") == [[1, 2]])
 
             interrupt(operator, "slow")
             assert operator.json("cluster drain 3")["throttle_removed"]
@@ -229,7 +230,7 @@ def test_interrupted_move_keeps_its_throttle_until_it_is_cancelled_redirected_or
             interrupt(operator, "slow")
         wait_for(lambda: operator.problems() == {"throttle-left"})
         assert operator.run("cluster moves --wait") == "waited for 0 moves, and removed the throttle\n"
-        wait_for(lambda: operator.problems() == set() and lists() == ["", ""])
+        ask_until(lambda: operator.problems() == set() and lists() == ["", ""])
         assert operator.replicas("slow") == [[1, 3]]
 
 
@@ -258,14 +259,14 @@ def test_throttle_of_an_operator_stays(operator):
         operator.run(f"cluster config --broker 1 {rate}=5000000")
         operator.run(f"topic alter kept --config {listed}=0:3")
         before = {1: throttles.ThrottleRates({}, [rate])}, "0:3"
-        wait_for(lambda: state() == before)
+        ask_until(lambda: state() == before)
         with operator.link() as link:
             assert moves.run(link, moves.Resize("kept", 2), lambda _: None, throttle=9 << 20).throttle_removed
         assert [f"broker 1 keeps its {rate}" in warning for warning in operator.warnings] == [True]
-        wait_for(lambda: state() == before)
+        ask_until(lambda: state() == before)
         assert operator.json(f"cluster config --broker 1 {rate}")[0]["value"] == "5000000"
         operator.run(operator.run("cluster health").partition(": tautolog ")[2].splitlines()[0])
-        wait_for(lambda: not operator.problems())
+        ask_until(lambda: not operator.problems())
 
 
 def test_node_that_this_host_cannot_reach_is_not_removed(operator, monkeypatch):
@@ -294,11 +295,11 @@ def test_config_of_one_broker_wins_over_that_of_the_cluster(operator):
     operator.run("cluster config message.max.bytes=2MB")
     operator.run("cluster config message.max.bytes=3MB --broker 2")
     operator.run("cluster config message.max.bytes=4MB --dry-run")
-    wait_for(lambda: shows(("2097152", "cluster"), ("3145728", "broker"), ("2097152", "cluster")))
+    ask_until(lambda: shows(("2097152", "cluster"), ("3145728", "broker"), ("2097152", "cluster")))
     assert "is not set for broker 1" in operator.run("cluster config --delete message.max.bytes --broker 1", 1)
     operator.run("cluster config --delete message.max.bytes --broker 2")
     operator.run("cluster config --delete message.max.bytes")
-    wait_for(lambda: shows(*[("1048588", "default")] * 3))
+    ask_until(lambda: shows(*[("1048588", "default")] * 3))
 
 
 @contextmanager
@@ -326,7 +327,7 @@ def test_open_transaction_is_aborted_by_its_id(operator):
         assert "has no open transaction" in operator.run("transaction abort billing", 1)
         assert "does not exist" in operator.run("transaction describe nobody", 1)
         operator.run("produce invoices", stdin=b"later")
-        wait_for(lambda: operator.run("consume invoices --isolation read_committed").endswith("19\nlater\n"))
+        ask_until(lambda: operator.run("consume invoices --isolation read_committed").endswith("19\nlater\n"))
 
 
 def test_hanging_transaction_is_aborted_in_its_partition(operator, monkeypatch):
@@ -339,17 +340,17 @@ def test_hanging_transaction_is_aborted_in_its_partition(operator, monkeypatch):
             assert "no open transaction" in operator.run("transaction abort --topic stuck --partition 0 --offset 0", 1)
             operator.run(f"transaction abort --topic stuck --partition 0 --offset {offset}")
         operator.run("produce stuck", stdin=b"later")
-        wait_for(lambda: operator.run("consume stuck --isolation read_committed").endswith("19\nlater\n"))
+        ask_until(lambda: operator.run("consume stuck --isolation read_committed").endswith("19\nlater\n"))
         operator.run("transaction abort lost")
 
 
 def test_tenant_is_added_listed_and_deleted(operator):
     added = operator.json("tenant add shop --no-password --quota controller_mutation_rate=2")
     assert (added["prefix"], added["quotas"]["controller_mutation_rate"]) == ("shop.", 2)
-    wait_for(lambda: operator.json("tenant list") == [added])
+    ask_until(lambda: operator.json("tenant list") == [added])
     assert "its user, 3 ACLs and 4 quotas" in operator.run("tenant delete shop --dry-run")
     operator.run("tenant delete shop")
-    wait_for(lambda: operator.json("tenant list") == operator.json("quota list") == operator.json("acl list") == [])
+    ask_until(lambda: operator.json("tenant list") == operator.json("quota list") == operator.json("acl list") == [])
 
 
 def test_new_disk_gets_its_vote_and_a_stopped_broker_is_removed(operator):
@@ -362,7 +363,7 @@ def test_new_disk_gets_its_vote_and_a_stopped_broker_is_removed(operator):
         operator.brokers.replace_disk(3)
     if operator.brokers.needs_help_to_vote:
         # An earlier test may have created the topic of the transactions, with two replicas.
-        wait_for(lambda: operator.problems() - {"few-internal-replicas"} == {"voter-disk-replaced"})
+        ask_until(lambda: operator.problems() - {"few-internal-replicas"} == {"voter-disk-replaced"})
         assert "run: tautolog cluster voters add 3" in operator.run("cluster health", 1)
         assert operator.json("cluster voters add 3")["change"] == "replaced"
     else:  # the command competes with the node, and either may be faster
@@ -375,4 +376,4 @@ def test_new_disk_gets_its_vote_and_a_stopped_broker_is_removed(operator):
         operator.settle()
         assert voters() == {2: True, 3: True}
     assert operator.json("cluster voters add 1")["change"] == "added"
-    wait_for(lambda: voters() == {1: True, 2: True, 3: True})
+    ask_until(lambda: voters() == {1: True, 2: True, 3: True})

@@ -2,6 +2,7 @@
 
 import re
 import subprocess
+from functools import cache
 from pathlib import Path
 
 import pytest
@@ -53,6 +54,7 @@ def test_names_exist(find):
     assert [f"{page}: {name}" for page, text in PAGES.items() for name in find(text)] == []
 
 
+@cache
 def anchors(page):
     tokens = MarkdownIt().parse(page.read_text("utf-8"))
     titles = [tokens[place + 1].content for place, token in enumerate(tokens) if token.type == "heading_open"]
@@ -65,7 +67,7 @@ def test_linked_sections_exist():
         f"{page} -> {target}#{anchor}"
         for page, text in PAGES.items()
         for target, anchor in re.findall(r"\]\(([^)#:]*)#([^)]+)\)", text)
-        if anchor not in anchors((ROOT / page).parent / target if target else ROOT / page)
+        if anchor not in anchors(((ROOT / page).parent / target if target else ROOT / page).resolve())
     ]
     assert missing == []
 

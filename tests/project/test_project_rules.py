@@ -84,8 +84,13 @@ def test_every_module_has_a_docstring():
 
 def unclear_names(module: str, source: str) -> list[str]:
     """Names of the module, its classes and its functions that contain a banned word."""
+    if not with_banned_words([module, *re.findall(r"(?:def|class)\s+(?=(\w+))", source)]):
+        return []  # most files, which saves the time to parse them
     kinds = ast.FunctionDef | ast.AsyncFunctionDef | ast.ClassDef
-    names = [module, *(node.name for node in ast.walk(ast.parse(source)) if isinstance(node, kinds))]
+    return with_banned_words([module, *(node.name for node in ast.walk(ast.parse(source)) if isinstance(node, kinds))])
+
+
+def with_banned_words(names: list[str]) -> list[str]:
     words = {name: re.sub("([a-z0-9])([A-Z])", r"\1_\2", name).lower().split("_") for name in names}
     return [f"{name}: write {UNCLEAR_NAMES[word]}" for name in names for word in words[name] if word in UNCLEAR_NAMES]
 

@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 
+from support import quick
 from tautolog_spec.models import MODULES, load
 
 ROOT = Path(__file__).parents[2]
@@ -42,7 +43,8 @@ def cases(module, function):
 
 def test_ci_leaves_out_only_apache_kafka_and_allows_no_skip():
     assert selection("nightly-kafka") == "apache_kafka"
-    assert (selection("test"), selection("test-slow")) == ("not slow and not apache_kafka", "slow and not apache_kafka")
+    assert (selection("test"), selection("test-slow")) == (quick.SELECTION, quick.SLOW_SELECTION)
+    assert (quick.SELECTION, quick.SLOW_SELECTION) == ("not slow and not apache_kafka", "slow and not apache_kafka")
     calls = re.findall(r'make (\S+) ARGS="--no-skips \$sample (\S*) ?\$\*"', (ROOT / ".ci/run").read_text("utf-8"))
     assert calls == [("test", ""), ("test-slow", "$forking"), ("test-slow", "--ignore=$forking")]
     assert not re.search(r"(^| )(-[km]|--ignore|--deselect)", SETTINGS["addopts"])
@@ -68,6 +70,13 @@ def test_each_test_function_is_in_a_file_that_pytest_collects():
     sources = {path: path.read_text("utf-8") for path in (ROOT / "tests").rglob("*.py") if "fixtures" not in path.parts}
     with_tests = [path for path, text in sources.items() if re.search(r"(?m)^(async )?def test_", text)]
     assert [path for path in with_tests if not path.name.startswith("test_") or "support" in path.parts] == []
+
+
+def test_only_test_files_have_the_marks_that_make_a_test_slow():
+    """`make test-slow` chooses its files by their text, so it would miss a test whose mark comes from another file."""
+    others = [path for path in (ROOT / "tests").rglob("*.py") if not path.name.startswith("test_")]
+    marking = [path for path in others if re.search(r"mark\.(slow|quick)", path.read_text("utf-8"))]
+    assert marking == [ROOT / "tests/support/quick.py"]
 
 
 def test_only_tests_with_apache_kafka_have_its_marker():

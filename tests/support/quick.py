@@ -9,6 +9,7 @@ import re
 import pytest
 
 SELECTION = "not slow and not apache_kafka"
+SLOW_SELECTION = "slow and not apache_kafka"
 SLOW_FILE = re.compile(r"(?m)^pytestmark = .*pytest\.mark\.slow")
 
 
@@ -16,6 +17,8 @@ def configure(config):
     config.addinivalue_line("markers", "quick(*ids): `make test` runs this test or these cases; see `support.quick`")
     if config.option.markexpr == SELECTION:
         config.pluginmanager.register(OnlyQuickFiles())
+    elif config.option.markexpr == SLOW_SELECTION:
+        config.pluginmanager.register(OnlySlowFiles())
 
 
 def starts_processes(name):
@@ -40,6 +43,16 @@ def _is_slow(item):
 
 def _case(item):
     return item.callspec.id if hasattr(item, "callspec") else None
+
+
+class OnlySlowFiles:
+    """`make test-slow` imports no file without a slow test, for the reason of `OnlyQuickFiles`."""
+
+    def pytest_ignore_collect(self, collection_path, config):
+        if collection_path.suffix != ".py" or starts_processes(collection_path.relative_to(config.rootpath).as_posix()):
+            return None
+        text = collection_path.read_text("utf-8")
+        return None if "mark.slow" in text or "mark.quick" in text else True
 
 
 class OnlyQuickFiles:

@@ -17,7 +17,8 @@ from tautolog.worker.connections.refusals import AnswerError
 QUICK = {"session_timeout_ms": 6000, "heartbeat_interval_ms": 200, "retry_backoff_ms": 20}
 """Settings with short timeouts."""
 
-numbers = itertools.count()
+numbers = itertools.count(1000)
+"""They have the same length, so that names sort in their order, and none is a part of another."""
 
 
 class Environment:

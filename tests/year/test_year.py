@@ -142,9 +142,9 @@ EVENTS = {
 
 
 @pytest.fixture
-def last_release(tmp_path):
+def last_release():
     """The command that runs the last release."""
-    return released_command(LAST_RELEASE, tmp_path)
+    return released_command(LAST_RELEASE)
 
 
 def found(site, operator, program):

@@ -11,7 +11,7 @@ import pytest
 
 from support.served import TIMEOUT_S
 from support.servers import postgresql_server, s3_server
-from support.sizes import size
+from support.sizes import size, sweep
 
 ROOT = Path(__file__).parents[3]
 TABLES = {  # the arguments, and the number of lines
@@ -51,6 +51,7 @@ def assert_table(module, arguments, lines, folder):
         assert all(math.isfinite(figure) for (figure,) in columns.values()), name
 
 
+@sweep()
 @pytest.mark.parametrize("module", TABLES)
 def test_benchmark_measures_its_rows(module, tmp_path):
     assert_table(module, *TABLES[module], tmp_path)
@@ -59,7 +60,7 @@ def test_benchmark_measures_its_rows(module, tmp_path):
 @pytest.mark.parametrize(
     ("module", "arguments", "lines"),
     [
-        *size([], [("benchmarks", "--seconds 0.02 --alone", 30)]),
+        *size([], [("benchmarks", "--seconds 0.02 --alone", 43)]),
         *size([], [("benchmarks.checkers", "--scale 0.002 --only CAS same queue log-memory log-file Kafka edn", 11)]),
         pytest.param(
             "benchmarks.by_hand",

@@ -9,9 +9,10 @@ import pytest
 from confluent_kafka import Producer
 from kafka import KafkaAdminClient
 
+from support.asking import ask_until
 from support.command import command
 from support.forking import Served
-from support.served import TIMEOUT_S, wait_for
+from support.served import TIMEOUT_S
 from tautolog.client.admin import brokers, moves, reassignments
 from tautolog.client.admin.placement import Move
 from tautolog.client.cluster import Cluster
@@ -47,7 +48,7 @@ class Operator:
 
     def follow(self, kind):
         """Run the commands in the advice for this problem."""
-        wait_for(lambda: kind in self.problems())
+        ask_until(lambda: kind in self.problems())
         steps = re.findall(r"tautolog (.+?)(?=, |;|$)", self.problems()[kind]["advice"])
         assert steps
         for step in steps:
@@ -55,7 +56,7 @@ class Operator:
 
     def kill(self, node_id):
         self.served.kill(node_id)
-        wait_for(lambda: "broker-down" in self.problems() and "no-controller" not in self.problems())
+        ask_until(lambda: "broker-down" in self.problems() and "no-controller" not in self.problems())
 
     def assert_green(self):
         self.run(f"cluster health --wait {TIMEOUT_S}")
@@ -73,7 +74,7 @@ def test_dead_broker_with_the_only_replica(operator, first):
     operator.create("safe", [3, 1])
     operator.run("produce safe", stdin=b"kept\n")
     operator.kill(3)
-    wait_for(lambda: {"no-leader", "under-replicated"} <= operator.problems().keys())
+    ask_until(lambda: {"no-leader", "under-replicated"} <= operator.problems().keys())
     operator.follow(first)
     if first != "broker-down":
         operator.follow("broker-down")
@@ -82,9 +83,9 @@ def test_dead_broker_with_the_only_replica(operator, first):
     assert (operator.run("consume safe"), operator.run("consume alone")) == ("kept\n", "new\n")
     assert operator.problems().keys() == {"two-voters"}
     operator.served.restart(3)
-    wait_for(lambda: "two-voters" in operator.problems() and "\n3\t" in operator.run("cluster"))
+    ask_until(lambda: "two-voters" in operator.problems() and "\n3\t" in operator.run("cluster"))
     operator.run(re.search(r"tautolog (.+)", operator.problems()["two-voters"]["advice"])[1].replace("ID", "3"))
-    wait_for(lambda: "two-voters" not in operator.problems())
+    ask_until(lambda: "two-voters" not in operator.problems())
 
 
 def test_partition_is_not_given_up_onto_a_drained_broker(operator):
@@ -92,7 +93,7 @@ def test_partition_is_not_given_up_onto_a_drained_broker(operator):
     operator.create("other", [1])
     operator.run("cluster drain 2")
     operator.kill(3)
-    wait_for(lambda: "no-leader" in operator.problems())
+    ask_until(lambda: "no-leader" in operator.problems())
     assert "empty log on broker 1" in operator.run("cluster give-up alone:0")
 
 
@@ -107,10 +108,10 @@ def test_transaction_whose_marker_was_given_up(operator, tmp_path, monkeypatch):
     operator.served.end(3)
     producer.commit_transaction(TIMEOUT_S)
     del producer
-    wait_for(lambda: command("transaction", "list", "--bootstrap", operator.served.bootstrap) == (0, ""))
+    ask_until(lambda: command("transaction", "list", "--bootstrap", operator.served.bootstrap) == (0, ""))
     operator.served.end(2)
     operator.served.restart(3)
-    wait_for(lambda: {"no-leader"} == operator.problems().keys() & {"no-leader", "no-controller"})
+    ask_until(lambda: {"no-leader"} == operator.problems().keys() & {"no-leader", "no-controller"})
     operator.run("cluster give-up orders:0")
     operator.served.restart(2)
     operator.run("produce orders", stdin=b"later\n")
@@ -120,11 +121,11 @@ def test_transaction_whose_marker_was_given_up(operator, tmp_path, monkeypatch):
     with monkeypatch.context() as patch:
         patch.setattr(fetching, "TRANSACTION_SECONDS", 1.0)
         assert "an open transaction hides orders:0 from offset 0 on" in operator.run("consume orders", 1)
-    wait_for(lambda: operator.problems().keys() <= {"hanging-transaction"})
+    ask_until(lambda: operator.problems().keys() <= {"hanging-transaction"})
     operator.run("cluster health", 1)
     operator.follow("hanging-transaction")
     operator.assert_green()
-    wait_for(lambda: operator.run("consume orders --isolation read_committed") == "later\n")
+    ask_until(lambda: operator.run("consume orders --isolation read_committed") == "later\n")
 
 
 def test_internal_topic_with_one_replica(operator):
@@ -132,7 +133,7 @@ def test_internal_topic_with_one_replica(operator):
     operator.run("produce orders", stdin=b"one\n")
     assert operator.run("consume orders --group shop") == "one\n"
     operator.follow("few-internal-replicas")
-    wait_for(lambda: not operator.problems())
+    ask_until(lambda: not operator.problems())
     assert operator.run("consume orders --group shop") == ""
 
 
@@ -142,7 +143,7 @@ def test_stop_is_refused_while_another_broker_is_away(operator):
     assert operator.problems("cluster ok-to-stop 1 2").keys() == {"only-replicas", "too-few-voters"}
     assert "has no node 7" in operator.run("cluster ok-to-stop 7", 64)
     operator.kill(2)
-    wait_for(lambda: operator.problems("cluster ok-to-stop 1").keys() == {"last-in-sync", "lost-majority"})
+    ask_until(lambda: operator.problems("cluster ok-to-stop 1").keys() == {"last-in-sync", "lost-majority"})
     assert "would go offline: orders:0" in operator.run("cluster ok-to-stop 1", 1)
     operator.run("cluster ok-to-stop 2")
     operator.served.restart(2)
@@ -171,7 +172,7 @@ def test_moves_go_only_to_disks_with_room(operator, monkeypatch):
     assert operator.run("cluster moves") == ""
     free[2] = 250_000
     operator.run("cluster drain 1")
-    wait_for(lambda: operator.run("cluster --partitions").count("\t2\t2\t2\t") == 2)
+    ask_until(lambda: operator.run("cluster --partitions").count("\t2\t2\t2\t") == 2)
 
 
 def test_move_without_progress_says_why_and_can_be_cancelled(operator, monkeypatch):
@@ -191,7 +192,7 @@ def test_move_without_progress_says_why_and_can_be_cancelled(operator, monkeypat
     assert ["broker 3 is down" in line for line in said] == [True]
     assert "broker 3 is down" in operator.problems()["moving"]["text"]
     operator.follow("moving")
-    wait_for(lambda: "moving" not in operator.problems())
+    ask_until(lambda: "moving" not in operator.problems())
 
 
 def test_dead_broker_is_removed_although_the_metadata_lists_it_for_a_moment(operator, monkeypatch):
@@ -213,14 +214,14 @@ def test_three_brokers_with_one_voter(operator):
     operator.run("cluster voters remove 3")
     operator.run("cluster voters remove 2")
     operator.follow("one-voter")
-    wait_for(lambda: not operator.problems())
+    ask_until(lambda: not operator.problems())
 
 
 def test_advice_for_one_damaged_log_does_not_undo_that_for_another(serve):
     operator = Operator(serve())
     for entry in ("a-0:1-2", "b-0:3-4"):
         operator.run(f"cluster config log.damage.discard+={entry}")
-    wait_for(lambda: "a-0:1-2,b-0:3-4" in operator.run("cluster config log.damage.discard"))
+    ask_until(lambda: "a-0:1-2,b-0:3-4" in operator.run("cluster config log.damage.discard"))
 
 
 def test_balance_names_the_uneven_topics_and_the_option_that_spreads_them(operator):

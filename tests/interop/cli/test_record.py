@@ -17,6 +17,7 @@ from tautolog.local.load import run as load
 from tautolog.net.server.server import explain
 
 SMALL = ("--seconds", 1, "--rate", 100, "--partitions", 2, "--consumers", 1)
+LOAD = size(("--rate", 30), ())
 
 
 def record(folder, *options):
@@ -135,7 +136,7 @@ def test_broker_that_stops_by_itself_is_recorded(tmp_path, error):
 def test_all_faults_of_chaos_lose_nothing(tmp_path):
     missing = {"kill", "pause", "cut-off"}
     for _ in range(3):  # on a busy machine, a run can end before its third fault
-        code, result = record(tmp_path, "--chaos", "kill,pause,cut-off", "--seconds", size(20, 60))
+        code, result = record(tmp_path, "--chaos", "kill,pause,cut-off", "--seconds", size(20, 60), *LOAD)
         assert code == 0, result
         if not (missing := {fault for fault in missing if not result["counts"].get(fault)}):
             break
@@ -147,7 +148,9 @@ def test_many_kills_under_load_lose_nothing(tmp_path):
     """Several runs share the kills, so that each history stays small. Short segments let kills meet new files."""
     kills = 0
     while kills < size(1, 1000):
-        code, result = record(tmp_path, "--chaos", "kill", "--seconds", size(6, 240), "--config", "segment.ms=5000")
+        code, result = record(
+            tmp_path, "--chaos", "kill", "--seconds", size(6, 240), "--config", "segment.ms=5000", *LOAD
+        )
         assert code == 0, result
         assert result["counts"]["kill"]
         kills += result["counts"]["kill"]

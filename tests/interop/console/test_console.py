@@ -11,6 +11,7 @@ import pytest
 from click.testing import CliRunner
 from rich.console import Console
 
+from support.asking import ask_until
 from support.observed import ATTACK, DEAD, ask, children, console_url, get, metrics_urls, scrape, shown_places, write
 from support.served import wait_for
 from support.wire.raw_client import RawClient
@@ -179,7 +180,7 @@ def test_console_has_only_the_permissions_of_its_login(serve, tmp_path, monkeypa
         "acl add viewer --operation describe --topic returned",
     ):
         assert admin.invoke(tautolog, line, input=letter).exit_code == 0
-    wait_for(lambda: scrape(metrics_urls(broker)[0]).get(("kafka_consumergroup_lag", "g", "0", "hidden")) == 1)
+    ask_until(lambda: scrape(metrics_urls(broker)[0]).get(("kafka_consumergroup_lag", "g", "0", "hidden")) == 1)
     url = console_url(broker)
     assert ask(url.partition("#")[0], "state")[0] == 401
     assert len(ask(url, "records", topic="dead")[1]["records"]) == 1
@@ -243,10 +244,10 @@ def test_failures_of_a_cluster_are_visible(serve):
     brokers = children(cluster.pid)
     os.kill(brokers[2], signal.SIGKILL)
     expected = {"broker 3 is down", "3 under-replicated partitions"}
-    wait_for(lambda: expected <= set(ask(url, "state")[1].get("reading", {}).get("problems", ())))
+    ask_until(lambda: expected <= set(ask(url, "state")[1].get("reading", {}).get("problems", ())))
     for name in ("underreplicatedpartitions", "isrshrinks_total"):
         key = (f"kafka_server_replicamanager_{name}",)
-        wait_for(lambda key=key: scrape(first)[key] + scrape(second)[key] == 3)
+        ask_until(lambda key=key: scrape(first)[key] + scrape(second)[key] == 3)
     assert get(f"{first}/ready")[0] == 200
 
     def counted():
@@ -257,7 +258,7 @@ def test_failures_of_a_cluster_are_visible(serve):
         result = CliRunner().invoke(tautolog, ["cluster", "health", "--json", "--bootstrap", cluster.bootstrap])
         return {problem["kind"] for problem in json.loads(result.stdout)["problems"]}
 
-    wait_for(lambda: counted() == {"broker-down", "under-replicated", "voter-silent"} == reported())
+    ask_until(lambda: counted() == {"broker-down", "under-replicated", "voter-silent"} == reported())
     os.kill(brokers[1], signal.SIGKILL)
     wait_for(lambda: get(f"{first}/ready")[0] == 503)
     assert get(f"{first}/health")[0] == 200

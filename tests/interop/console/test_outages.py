@@ -4,8 +4,8 @@ import json
 
 from click.testing import CliRunner
 
+from support.asking import ask_until
 from support.observed import ask, console_url
-from support.served import wait_for
 from tautolog.cli.main import tautolog
 from tautolog.client.cluster import Cluster
 from tautolog.client.link import connect
@@ -28,7 +28,7 @@ def start(serve, replicas):
         result = runner.invoke(tautolog, line, input=records)
         assert result.exit_code == 0, result.output
     url = console_url(cluster)
-    wait_for(lambda: reading(url).get("totals", {}).get("lag") == 90)
+    ask_until(lambda: reading(url).get("totals", {}).get("lag") == 90)
     return cluster, url, lambda line: runner.invoke(tautolog, line)
 
 
@@ -41,7 +41,7 @@ def test_offline_partition_is_missing_from_no_total_in_silence(serve, tab, monke
     with connect(Cluster(cluster.bootstrap, {})) as link:
         group_of = {link.coordinator(name): name for name in GROUPS}
     cluster.end(3)
-    wait_for(lambda: reading(url)["totals"]["offline"] == 2)
+    ask_until(lambda: reading(url)["totals"]["offline"] == 2)
 
     state = reading(url)
     (orders,) = (row for row in state["topics"] if row["topic"] == "orders")

@@ -12,10 +12,11 @@ from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaException, Producer
 from confluent_kafka.admin import AdminClient
 from tools.releases import COMMITS
 
+from support.asking import ask_until
 from support.command import command
 from support.released import released_command
 from support.served import TIMEOUT_S, Program, wait_for
-from support.sizes import sweep
+from support.sizes import size, sweep
 from support.wire.raw_client import RawClient
 from tautolog.local.ports import reserve
 from tautolog.local.python import TAUTOLOG
@@ -29,7 +30,7 @@ from tautolog.sim import requests
 @pytest.fixture
 def brokers(request, tmp_path):
     """Three running brokers of the commit in the parameter."""
-    program = released_command(request.param, tmp_path)
+    program = released_command(request.param)
     with ExitStack() as stack:
         ports, started = reserve(6, stack), []
         for node in (1, 2, 3):
@@ -64,7 +65,7 @@ def wait_for_work(broker, history):
         events.read()
         wait_for(lambda: '"type":"ok","f":"commit"' in events.read())
     with RawClient(broker.address) as client:
-        wait_for(
+        ask_until(
             lambda: all(
                 len(one.isr_nodes) == 3
                 for topic in client.ask(3, 9, MetadataRequest(None)).topics
@@ -155,7 +156,7 @@ class OldTopics:
         self.check()
 
     def check(self):
-        wait_for(self._are_clean)
+        ask_until(self._are_clean)
 
     def _are_clean(self):
         """Assert that no live record is missing. Return whether retention and compaction have done their work."""
@@ -274,7 +275,7 @@ def test_brokers_of_the_last_release_are_killed_and_upgraded_under_transactions_
     brokers, tmp_path
 ):
     history, bootstrap = tmp_path / "history.jsonl", ",".join(broker.bootstrap for broker in brokers)
-    options = ["--bootstrap", bootstrap, "--out", history, "--seconds", "3600", "--rate", "100", "--json"]
+    options = ["--bootstrap", bootstrap, "--out", history, "--seconds", "3600", "--rate", size("20", "100"), "--json"]
     with (
         Program([*TAUTOLOG, "record", *options], stdout=subprocess.PIPE) as record,
         transactions(bootstrap) as wait_for_commits,
@@ -310,7 +311,7 @@ def test_old_records_of_the_last_release_outlive_a_kill_and_forgotten_settings(t
     """First its `--set` is forgotten. Then one of this version is, which has overridden a line of the file."""
     config = tmp_path / "server.properties"
     config.write_text("log.initial.task.delay.ms=0\nlog.flush.offset.checkpoint.interval.ms=100\n")
-    program = released_command(COMMITS[-1], tmp_path)
+    program = released_command(COMMITS[-1])
     broker = Served(tmp_path / "1", {"log.retention.ms": -1}, arguments=["--config", str(config)], program=program)
 
     def keeps_them():

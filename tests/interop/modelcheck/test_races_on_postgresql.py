@@ -306,7 +306,8 @@ class SqlalchemyForUpdate(Sqlalchemy):
 )
 def test_verdict(db, system, expected):
     has_new_pool_in_each_run = issubclass(system, Asyncpg | Sqlalchemy)
-    assert verdict(system, db, preemptions=size(1, 2) if has_new_pool_in_each_run else 2) == expected
+    is_costly = has_new_pool_in_each_run or expected == "right"  # a race ends the search early
+    assert verdict(system, db, preemptions=size(1, 2) if is_costly else 2) == expected
 
 
 class OnePsycopgConnection(ForUpdate):

@@ -192,7 +192,7 @@ async def copy(message):
 
 
 def test_transactional_workers_of_the_last_release_and_of_today_share_a_group(broker, tmp_path):
-    variables = released_code(LAST, tmp_path)
+    variables = released_code(LAST)
     env, sent = Environment(broker.bootstrap, partitions=2), []
     old, new = (COPIER.format(group=env.group, topic=env.topic, kafka=QUICK, who=who) for who in (b"old", b"new"))
     today = tmp_path / "today"

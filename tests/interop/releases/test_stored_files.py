@@ -14,10 +14,11 @@ from urllib.request import urlopen
 import pytest
 from tools.releases import COMMITS, STORED, files, outputs, since
 
+from support.asking import ask_until
 from support.command import command
 from support.forking import Served
-from support.served import wait_for
-from support.sizes import size
+from support.inner_pytest import AS_A_USER
+from support.sizes import size, sweep
 from tautolog.net.disk.directory import SCHEMAS
 from tautolog_spec.models import MODULES
 
@@ -43,6 +44,11 @@ def document(*arguments):
     return json.loads(command(*arguments, "--json")[1])
 
 
+def serving(folder, *arguments):
+    """A broker on `folder`/data, with the configs of the broker that wrote it."""
+    return Served(folder, dict(config.split("=") for config in outputs.CONFIGS), arguments=arguments)
+
+
 def assert_has_the_orders(topic, *bootstrap):
     lines = command("consume", topic, "--from", "earliest", "--json", *bootstrap)[1].splitlines()
     records = list(map(json.loads, lines))
@@ -52,6 +58,7 @@ def assert_has_the_orders(topic, *bootstrap):
     assert (len(described["partitions"]), described["configs"]["retention.ms"]["value"]) == (2, "-1")
 
 
+@sweep(each=["file", "rules"])
 @each("holds.jsonl.gz")
 @pytest.mark.parametrize("rules", ["default", "simulation"])
 def test_history_that_held_still_holds(file, rules):
@@ -100,7 +107,7 @@ def test_plan_shows_its_failure(file, tmp_path, monkeypatch):
 def test_plan_gives_its_inputs_to_the_test(file, tmp_path):
     (tmp_path / "test_shop.py").write_text(files.TEST_WITH_INPUTS.replace("amount < 17", "amount != 17"))
     shutil.copy(file, tmp_path)
-    arguments = [sys.executable, "-m", "pytest", "-q", "--sim-plan", file.name]
+    arguments = [sys.executable, "-m", "pytest", "-q", *AS_A_USER, "--sim-plan", file.name]
     replayed = subprocess.run(arguments, cwd=tmp_path, capture_output=True, text=True, check=False)
     assert (replayed.returncode, "assert 17 != 17" in replayed.stdout) == (1, True), replayed.stdout
 
@@ -125,7 +132,7 @@ def test_data_directory_grows_into_a_cluster_that_survives_its_loss(release, tmp
         if release not in since(14):  # it has stored the former default of 1, for which health would advise this
             code, text = command("cluster", "config", "min.insync.replicas.auto=true", *bootstrap)
             assert code == 0, text
-        wait_for(lambda: [row["counts"] for row in document("cluster", "voters", *bootstrap)] == [True] * 3)
+        ask_until(lambda: [row["counts"] for row in document("cluster", "voters", *bootstrap)] == [True] * 3)
     shutil.rmtree(tmp_path / "data" / "1")
     with Served(tmp_path, settings, brokers=3) as cluster:
         bootstrap = "--bootstrap", cluster.bootstrap
@@ -143,8 +150,8 @@ def test_data_directory_is_served(file, tmp_path, monkeypatch):
     unpack(file, tmp_path)
     monkeypatch.chdir(tmp_path)
     assert document("fsck", "data")[0]["findings"] == []
-    with outputs.broker(filled=False) as (option, _, _):
-        bootstrap = option.split()
+    with serving(tmp_path) as broker:
+        bootstrap = "--bootstrap", broker.bootstrap
         assert_has_the_orders("orders", *bootstrap)
         assert document("topic", "describe", "names", *bootstrap)[0]["configs"]["cleanup.policy"]["value"] == "compact"
         (group,) = document("group", "describe", "billing", *bootstrap)
@@ -162,7 +169,7 @@ def test_registry_has_the_schemas_that_were_appended_before_a_crash(file, tmp_pa
     (tmp_path / "data" / SCHEMAS).mkdir(exist_ok=True)
     shutil.copy(file, tmp_path / "data" / SCHEMAS)
     address = f"127.0.0.1:{outputs.free_port()}"
-    with outputs.broker(f"--registry {address}", filled=False):
+    with serving(tmp_path, "--registry", address):
         for version, schema in enumerate(files.SCHEMAS, 1):
             with urlopen(f"http://{address}/subjects/orders-value/versions/{version}") as response:
                 assert json.load(response)["schema"] == schema
@@ -172,8 +179,8 @@ def test_registry_has_the_schemas_that_were_appended_before_a_crash(file, tmp_pa
 def test_dead_letters_keep_their_states(file, tmp_path, monkeypatch):
     unpack(file, tmp_path)
     monkeypatch.chdir(tmp_path)
-    with outputs.broker(filled=False) as (option, _, _):
-        bootstrap = option.split()
+    with serving(tmp_path) as broker:
+        bootstrap = "--bootstrap", broker.bootstrap
         rows = command("dead-letters", "list", "parcels.dead", *bootstrap)[1].splitlines()
         assert [row.split()[-1] for row in rows] == ["redriven", "discarded", "open"]
         assert command("dead-letters", "redrive", "parcels.dead", "--all", *bootstrap)[0] == 0

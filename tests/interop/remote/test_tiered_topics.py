@@ -12,6 +12,7 @@ from pathlib import Path
 
 import pytest
 
+from support.asking import ask_until
 from support.forking import Served
 from support.served import wait_for
 from support.servers.s3_server import KEY, SECRET
@@ -69,7 +70,7 @@ def test_two_clusters_on_one_prefix_keep_their_own_records(serve, url):
     assert url in configs
     assert not any(secret in configs + one.log_text() for secret in (KEY, SECRET))
     ask(one, "topic", "delete", TOPIC)
-    wait_for(lambda: len({found.key.split("/")[2] for found in objects(url)}) == 1)
+    ask_until(lambda: len({found.key.split("/")[2] for found in objects(url)}) == 1)
     assert_has(other.restart(), range(500), b"other")
     assert [cluster.stop() for cluster in clusters] == [0, 0]
 
@@ -112,7 +113,7 @@ def test_leaders_that_are_killed_during_uploads_lose_nothing_and_leave_nothing(s
     cluster = serve(SETTINGS | slow, brokers=3, arguments=["--remote-storage", url])
     create(cluster)
     for turn in range(kills):
-        wait_for(lambda: len(partition(cluster)["isr"]) == 3)
+        ask_until(lambda: len(partition(cluster)["isr"]) == 3)
         leader, before = partition(cluster)["leader"], unpublished(url)
         with ThreadPoolExecutor(1) as pool:
             writing = pool.submit(write, cluster, range(500 * turn, 500 * (turn + 1)))
@@ -122,8 +123,8 @@ def test_leaders_that_are_killed_during_uploads_lose_nothing_and_leave_nothing(s
         cluster.restart(leader)
     await_upload(cluster, 500 * kills)
     assert_has(cluster, range(500 * kills))
-    wait_for(lambda: not unpublished(url))
-    wait_for(
+    ask_until(lambda: not unpublished(url))
+    ask_until(
         lambda: sum(one.size for one in objects(url) if one.key.endswith(".data")) == partition(cluster)["remote_bytes"]
     )
     assert "is complete" in ask(cluster, "restore", "--remote-storage", url, TOPIC, "--check")
@@ -133,7 +134,7 @@ def test_leaders_that_are_killed_during_uploads_lose_nothing_and_leave_nothing(s
 @needs_minutes(10)
 def test_brokers_take_more_than_their_disks_hold(s3, tmp_path):
     """The disks are nested mounts of one namespace, because one command starts all brokers."""
-    disk_mb, local_mb, written = size((60, 8, 2 * 10**8), (300, 64, 3 * 10**9))
+    disk_mb, local_mb, written = size((60, 8, 10**8), (300, 64, 3 * 10**9))
     mounts = "".join(f'mkdir -p "$0/{n}" && mount -t tmpfs -o size={disk_mb}m none "$0/{n}" && ' for n in (1, 2, 3))
     numbers = range(written // SIZE)
     with disks.Disk(tmp_path / "data", 1) as disk:
@@ -146,5 +147,5 @@ def test_brokers_take_more_than_their_disks_hold(s3, tmp_path):
             ask(cluster, "topic", "create", TOPIC, *options)
             write(cluster, numbers)
             assert_has(cluster, numbers)
-            wait_for(lambda: partition(cluster)["remote_bytes"] > 0.9 * written)
-            wait_for(lambda: problems(cluster) == set())
+            ask_until(lambda: partition(cluster)["remote_bytes"] > 0.9 * written)
+            ask_until(lambda: problems(cluster) == set())

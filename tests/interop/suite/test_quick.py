@@ -43,7 +43,7 @@ def test_each_test_is_quick_or_slow(tmp_path):
     names = ["plain", "slow", "real"]
     marked = {(name, test) for name in names for test in ("plain_path", "stores[sqlite]")}
     assert selected(quick.SELECTION) == {("plain", "unmarked"), *marked}
-    assert selected("slow") == {
+    assert selected(quick.SLOW_SELECTION) == {
         ("slow", "unmarked"),
         ("real", "unmarked"),
         *((name, "stores[redis]") for name in names),

@@ -10,6 +10,7 @@ from pkgutil import resolve_name
 import pytest
 import redis
 
+from support.sizes import sweep
 from tautolog.worker import TestClient, Worker
 from tautolog.worker.store import StoreError
 
@@ -84,6 +85,7 @@ def raise_after(monkeypatch, point, due_error):
     monkeypatch.setattr(resolve_name(owner), name, awaited if inspect.iscoroutinefunction(original) else plain)
 
 
+@sweep(each=["kind"])
 @pytest.mark.parametrize(("kind", "point"), [(kind, point) for kind in POINTS for point in POINTS[kind]])
 def test_committed_attempt_does_not_run_again(kind, point, request, tmp_path, monkeypatch):
     ledger, worker = Ledger(kind, request, tmp_path), Worker("ledger", guarantee="inbox")

@@ -40,7 +40,7 @@ def test_upgrade_and_rollback_under_traffic_lose_nothing(broker, empty_redis, tm
     output.topic = f"{env.topic}-booked"
     (tmp_path / "app.py").write_text(APP.format(store=empty_redis.url, guarantee=guarantee, kafka=QUICK, **vars(env)))
     (tmp_path / "calls").touch()
-    variables = {"old": released_code(COMMITS[-1], tmp_path), "new": {}}
+    variables = {"old": released_code(COMMITS[-1]), "new": {}}
     sent = []
 
     def start(age):

@@ -194,6 +194,7 @@ async def has_steps(task, _seen):
             raise OSError
 
 
+@sweep()
 @each_library
 def test_each_committed_block_needs_its_own_step(handle, library):
     outcome = handle(library, has_steps, "aba")
@@ -208,6 +209,7 @@ async def hides_a_mistake(task, _seen):
             await (task.send("events", 1) if task.message.value == b"send" else task.sql("SELECT 1 / 0"))
 
 
+@sweep()
 @each_library
 def test_plain_send_is_refused_even_if_the_handler_catches_the_error(handle, library):
     outcome = handle(library, hides_a_mistake, "send")
@@ -227,6 +229,7 @@ async def commits_half(task, _seen):
             await result_of(getattr(task.connection, task.message.value.decode())())
 
 
+@sweep(each=["library"])
 @each_library
 @pytest.mark.parametrize("call", ["commit", "rollback"])
 def test_handler_cannot_end_the_transaction_in_the_block(handle, library, call):

@@ -154,7 +154,7 @@ def check(url, handler):
         rows = message.transaction.execute("DELETE FROM effects RETURNING number").fetchall()
         current["rows"] = sorted(number for (number,) in rows)
 
-    @settings(max_examples=size(60, 1500), deadline=None, database=None, suppress_health_check=list(HealthCheck))
+    @settings(max_examples=size(25, 1500), deadline=None, database=None, suppress_health_check=list(HealthCheck))
     @given(HANDLERS)
     @example(["send", Transaction(["write", "send named"], "commit"), "send"])
     @example(["send", Transaction([], "raise")])

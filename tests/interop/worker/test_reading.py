@@ -150,7 +150,7 @@ def test_late_commit_for_a_deleted_topic_is_not_used(env, guarantee, tmp_path):
             late = await admin.committed(env.group, [place])
         assert not inbox or late[place].metadata.startswith("tautolog inbox="), "the store has the topic id"
         await create_again(env)
-        await env.send(*values(b"a", b"b"))
+        await env.send((b"key", b"a"), (b"key", b"b"))  # messages without a key may run in any order
         await commit(env, late)
         async with running(worker):
             await committed(env, {0: 2})

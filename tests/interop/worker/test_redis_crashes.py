@@ -10,9 +10,10 @@ import pytest
 import redis
 
 from support.servers import redis_server as server
+from support.sizes import size
 from support.workers import Environment, until
 
-PARTITIONS, CUSTOMERS, ORDERS = 4, 20, 3000
+PARTITIONS, CUSTOMERS, ORDERS = 4, 20, size(1500, 3000)
 APP = """
 import asyncio, random
 from tautolog.worker import Worker
@@ -48,10 +49,12 @@ def test_each_effect_in_redis_happens_once(serve, tmp_path, durable_redis):
         with (tmp_path / "workers.log").open("a") as log:
             workers.append(subprocess.Popen(command, cwd=tmp_path, stdout=log, stderr=log))
 
-    def effects():
+    client = redis.Redis(port=durable_redis.port, decode_responses=True)
+
+    def effects(at_least=0):
+        """Nothing while there are fewer, because a long list is costly to poll."""
         try:
-            with redis.Redis(port=durable_redis.port, decode_responses=True) as client:
-                return client.lrange("effects", 0, -1)
+            return client.lrange("effects", 0, -1) if client.llen("effects") >= at_least else []
         except redis.ConnectionError:
             return []
 
@@ -65,24 +68,25 @@ def test_each_effect_in_redis_happens_once(serve, tmp_path, durable_redis):
         start()
         start()
         for share in (0.1, 0.3, 0.5):
-            await until(lambda share=share: len(effects()) > share * ORDERS)
+            await until(lambda share=share: len(effects(share * ORDERS)) > share * ORDERS)
             workers[0].kill()
             workers.pop(0).wait(10)
             start()
             durable_redis.kill()
             durable_redis.start()
-        await until(lambda: len(set(effects())) == ORDERS)
+        await until(lambda: len(set(effects(ORDERS))) == ORDERS)
 
     try:
         asyncio.run(scenario())
         for worker in workers:
             worker.terminate()
         assert [worker.wait(60) for worker in workers] == [0, 0]
+        found = [tuple(map(int, effect.split())) for effect in effects()]
     finally:
+        client.close()
         for worker in workers:
             worker.kill()
             worker.wait(10)
-    found = [tuple(map(int, effect.split())) for effect in effects()]
     assert len(found) == ORDERS, "an effect happened twice"
     for customer in range(CUSTOMERS):
         assert [number for one, number in found if one == customer] == list(range(customer, ORDERS, CUSTOMERS))

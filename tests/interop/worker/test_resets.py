@@ -371,7 +371,7 @@ def test_rebuild_with_django(ledger, run):
 @pytest.mark.parametrize("kind", DURABLE)
 @sweep()
 def test_store_of_0_14_in_the_middle_of_a_rebuild_opens_whole(ledger, run):
-    release = released_code("940bc4b2", ledger.folder)
+    release = released_code("940bc4b2")
 
     async def scenario():
         await ledger.send("abca", with_ids=True)
@@ -401,7 +401,7 @@ def test_store_of_0_14_in_the_middle_of_a_rebuild_opens_whole(ledger, run):
 @pytest.mark.parametrize("kind", DURABLE)
 @sweep()
 def test_ids_and_letters_of_the_last_release_count_in_a_rebuild_and_after_a_rollback(ledger, run):
-    release = released_code(COMMITS[-1], ledger.folder)
+    release = released_code(COMMITS[-1])
 
     async def scenario():
         await ledger.send("a", with_ids=True)
@@ -428,7 +428,7 @@ def test_ids_and_letters_of_the_last_release_count_in_a_rebuild_and_after_a_roll
 @sweep(each=["release"])
 def test_rebuild_that_a_release_has_begun_is_finished(ledger, release, run):
     """The store has a whole and a partial reset of the release, which is killed in the middle of the second."""
-    variables = released_code(release, ledger.folder)
+    variables = released_code(release)
 
     async def scenario():
         await ledger.send("abcade", with_ids=True)

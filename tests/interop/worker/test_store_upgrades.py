@@ -49,7 +49,7 @@ async def opened(url):
 def released_worker(commit, folder, env, store):
     """Run a worker with the code of a release."""
     (folder / "app.py").write_text(RELEASED_WORKER.format(store=store, kafka=QUICK, **vars(env)))
-    path = released_code(commit, folder)
+    path = released_code(commit)
     command = [sys.executable, "-m", "tautolog", "work", "app:worker"]
     program = ChildProcess("release", command, folder / "release.log", environment=path, folder=folder)
     try:

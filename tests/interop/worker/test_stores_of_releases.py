@@ -97,7 +97,7 @@ def test_stores_open_whole(release, tmp_path, empty_redis, postgresql, run):
     urls = [f"sqlite:///{tmp_path}/db", empty_redis.url]
     if minor >= 3:
         urls.append(postgresql.schema().url)
-    python(WRITE, minor, *urls, variables=released_code(COMMITS[minor - 1], tmp_path))
+    python(WRITE, minor, *urls, variables=released_code(COMMITS[minor - 1]))
     for url in urls:
         run(assert_whole(url, minor))
 
@@ -106,7 +106,7 @@ def test_stores_open_whole(release, tmp_path, empty_redis, postgresql, run):
 def test_django_migrates_the_tables_of_a_release(release, tmp_path, postgresql, run):
     minor, schema = RELEASES[release], postgresql.schema()
     urls = [f"sqlite:///{tmp_path}/db", schema.url]
-    variables = released_code(COMMITS[minor - 1], tmp_path)
+    variables = released_code(COMMITS[minor - 1])
     python(MIGRATE, tmp_path / "db", schema.url, variables=variables)
     python(WRITE, minor, *urls, variables=variables)
     python(MIGRATE, tmp_path / "db", schema.url, variables={})

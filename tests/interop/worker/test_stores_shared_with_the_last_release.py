@@ -62,8 +62,8 @@ def book(payment):
 
 
 @pytest.fixture(scope="module")
-def variables(tmp_path_factory):
-    return released_code(COMMITS[-1], tmp_path_factory.mktemp("release"))
+def variables():
+    return released_code(COMMITS[-1])
 
 
 @pytest.fixture
@@ -173,9 +173,9 @@ def test_next_owner_keeps_the_inline_attempts_of_0_13_and_moves_them(broker, tmp
             known = (await store.load([log]))[log]
         assert (known.attempts, known.notes[2], known.inline) == ({1: 3, 2: 1, 3: 1}, Note(4e9), set())
 
-    with released_store(released_code("f9755ddc", tmp_path), url, env.group) as release:
+    with released_store(released_code("f9755ddc"), url, env.group) as release:
         asyncio.run(scenario(release))
-    assert runs == [(0, 1), (1, 3), (3, 1)]
+    assert sorted(runs) == [(0, 1), (1, 3), (3, 1)]  # messages without a key run in any order
 
 
 @sweep(each=["kind"])

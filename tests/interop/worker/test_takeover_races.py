@@ -7,6 +7,7 @@ from contextlib import AsyncExitStack
 import pytest
 from redis.asyncio.client import Pipeline
 
+from support.sizes import size
 from tautolog.worker.store import open_store
 from tautolog.worker.store.base import LeaseLost, Partition, Progress, StoreUnavailable
 from tautolog_modelcheck.drive import drive, gate
@@ -76,6 +77,7 @@ class Workers:
 def race(url, *, in_transaction):
     with gate(url) as db:
         options = {"gates": [db], "crashes": False, "callers": ["Worker"], "walks": 0}
+        options["preemptions"] = size(1, 2)  # one is enough for the two tests that remove a fence
         return drive(MODEL, {"Worker": 2}, lambda: Workers(db.url, in_transaction=in_transaction), **options)
 
 

@@ -10,6 +10,7 @@ import sys
 import pytest
 from click.testing import CliRunner
 
+from support.command import command
 from tautolog.cli.main import tautolog
 
 APP = """
@@ -108,9 +109,7 @@ def process(order):
     threading.Event().wait()
 """)
     commands = [sys.executable, "-m", "tautolog"]
-    subprocess.run(
-        [*commands, "produce", "blocked", "--bootstrap", broker.bootstrap], input=b"x\n", check=True, timeout=60
-    )
+    assert command("produce", "blocked", "--bootstrap", broker.bootstrap, stdin=b"x\n")[0] == 0
     process = subprocess.Popen([*commands, "work", "app:worker"], cwd=tmp_path, stdout=subprocess.PIPE)
     try:
         assert {process.stdout.readline().split()[0] for _ in range(2)} == {b"blocked", b"running"}
@@ -146,7 +145,7 @@ def test_django_project_is_set_up_and_its_logging_hides_no_dead_letter(broker, t
     variable = {"DJANGO_SETTINGS_MODULE": "shop.settings" if named_by == "the variable" else ""}
     commands, bootstrap = [sys.executable, "-m", "tautolog"], ["--bootstrap", broker.bootstrap]
     if named_by != "nothing":
-        subprocess.run([*commands, "produce", tmp_path.name, *bootstrap], input=b"x\n", check=True, timeout=60)
+        assert command("produce", tmp_path.name, *bootstrap, stdin=b"x\n")[0] == 0
     work = [*commands, "work", "shop.tasks:worker", *bootstrap]
     with subprocess.Popen(work, cwd=tmp_path, env=os.environ | variable, stderr=subprocess.PIPE, text=True) as process:
         try:

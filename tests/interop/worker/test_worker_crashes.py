@@ -25,7 +25,8 @@ from tautolog.cli.main import tautolog
 from tautolog.history.file import HistoryFile
 from tautolog.history.operations import Operations
 
-PARTITIONS, KEYS, ORDERS, RATE = 6, 40, 2500, 250
+PARTITIONS, KEYS = 6, 40
+ORDERS, RATE = size((800, 50), (2500, 250))
 APP = """
 import asyncio, random, sqlite3
 from tautolog.worker import Worker
@@ -142,7 +143,7 @@ async def scenario(broker, workers, folder, ledger):
         workers.start()
     file = HistoryFile(folder / "history.jsonl", append=True)
     history = Operations(file, "clients", group="clients")
-    sending = asyncio.create_task(send(broker.bootstrap, history))
+    sending = asyncio.create_task(send(broker.bootstrap, history, ledger))
     await until(lambda: count(ledger))
     for _ in range(2):
         workers.kill_one(choose)
@@ -165,7 +166,7 @@ def count(ledger):
     return ledger.execute("SELECT count(DISTINCT number) FROM effects").fetchone()[0]
 
 
-async def send(bootstrap, history):
+async def send(bootstrap, history, ledger):
     """Send the orders one by one. An idempotent producer keeps the order of each key, even while the broker is down."""
     producer = AIOKafkaProducer(bootstrap_servers=bootstrap, enable_idempotence=True, acks="all")
     await producer.start()
@@ -181,4 +182,6 @@ async def send(bootstrap, history):
             future = await producer.send("orders", b"%d" % number, b"%d" % customer, customer % PARTITIONS)
             waiting.create_task(acknowledged(number, customer % PARTITIONS, future))
             await asyncio.sleep(1 / RATE)
+            if number == ORDERS // 4:  # on a slow machine, all would be sent before the first fault
+                await until(lambda: count(ledger))
     await producer.stop()

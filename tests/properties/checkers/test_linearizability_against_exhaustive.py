@@ -11,7 +11,7 @@ import pytest
 
 from support.histories import checker_histories
 from support.histories.checker_histories import FIRST, random_history
-from support.sizes import FIRST_SEED, size
+from support.sizes import FIRST_SEED, size, sweep
 from tautolog_checkers.linearizability import logs, queues, registers, sets
 from tautolog_checkers.linearizability.algorithms import decide
 from tautolog_checkers.linearizability.certificate import confirm, linearization
@@ -76,6 +76,7 @@ def bare(model):
     return adapted
 
 
+@sweep()
 @pytest.mark.slow
 @pytest.mark.parametrize("name", MODELS)
 def test_search_agrees_with_the_exhaustive_search(name):

@@ -9,6 +9,7 @@ from hypothesis import assume, given
 from hypothesis import strategies as st
 
 from support.evenness import lowest_squares, lowest_squares_by_topic, racks_of_brokers, spread, squares
+from support.sizes import sweep
 from tautolog.client.admin import placement
 from tautolog.core.free_space import FreeSpace
 from tautolog.protocol.messages import describe_log_dirs as dirs
@@ -237,6 +238,7 @@ def most_taken_over(assignment, brokers):
     return max(count - math.ceil(led[leader] / (brokers - 1)) for (leader, _), count in pairs.items())
 
 
+@sweep()
 @pytest.mark.parametrize(("topics", "partitions"), [(1, 60), (1, 240), (10, 12), (120, 1)])
 @pytest.mark.parametrize("brokers", [4, 6, 9, 12])
 def test_survivors_share_a_failover_after_replicas_or_brokers_were_added(brokers, topics, partitions):

@@ -130,7 +130,8 @@ class Coordinator(Placed):
             assert has_moved or self.now_ms >= asked_ms + TIMEOUT_MS, (
                 "a coordinator gives up a request before its timeout"
             )
-        elif message.error_code or any(one.high_watermark < end for one, (_, end) in needed.items()):
+        # These followers confirm their leader only by acknowledging a record that is newer than the request.
+        elif any(one.high_watermark < end + bool(message.error_code) for one, (_, end) in needed.items()):
             pytest.fail("a coordinator answers before its followers have confirmed it")
 
 

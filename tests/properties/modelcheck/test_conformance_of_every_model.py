@@ -5,7 +5,7 @@ import random
 
 import pytest
 
-from support.sizes import size
+from support.sizes import size, sweep
 from tautolog_modelcheck.conform.trace_file import emit, parse_trace
 from tautolog_modelcheck.conform.transitions import Transitions
 from tautolog_modelcheck.conform.validate import Validator
@@ -69,6 +69,7 @@ def mutations(model, bounds, lines, chance):
     yield number, lines[:number] + lines[number + 1 :]
 
 
+@sweep()
 @pytest.mark.slow
 @pytest.mark.parametrize("name", MODULES)
 def test_random_traces_conform_and_changed_ones_fail_at_the_right_line(name):

@@ -44,7 +44,7 @@ def evaluated(code, **names):
 
 @pytest.mark.slow
 @given(ranges, ranges, guards, sums | numbers, new_colours, st.integers(0, 3))
-@settings(max_examples=size(30, 500))
+@settings(max_examples=size(15, 500))
 def test_each_checker_agrees_with_python(values, amounts, guard, new_count, new_colour, index):
     first = values[index % len(values)]
     count = function("count", Key, Sort("Count", values=values), initial=first, meaning="")

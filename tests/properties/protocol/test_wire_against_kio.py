@@ -9,6 +9,7 @@ from uuid import UUID
 
 import pytest
 
+from support.sizes import size
 from support.wire import wire_messages
 from tautolog.protocol import codec, schema
 from tautolog.protocol.messages._base import ZERO_UUID, Message
@@ -23,7 +24,7 @@ from tautolog.protocol.messages import api_keys
 
 pytestmark = pytest.mark.slow
 
-ROUNDS = 6
+ROUNDS = size(3, 6)
 NEWER = {18: 5, 28: 6, 42: 3, 88: 1, 89: 1, 93: 0, 94: 0}
 """The versions of Kafka 4.4 that kio does not have. The conformance tests send them to Apache Kafka."""
 RENAMED = {

@@ -8,7 +8,7 @@ import pytest
 from click.testing import CliRunner
 from hypothesis import Phase, given, settings
 
-from support.sizes import sweep
+from support.sizes import size, sweep
 from tautolog.campaign.plans import run_plan
 from tautolog.cli.evidence.replay import replay
 from tautolog.sim.faults import Fault
@@ -18,7 +18,7 @@ from tautolog.testing import Scenario, assert_plan_holds, plans
 pytestmark = pytest.mark.slow
 
 
-@settings(max_examples=settings().max_examples // 20, phases=[Phase.generate, Phase.shrink])
+@settings(max_examples=size(3, 50), phases=[Phase.generate, Phase.shrink])
 @given(plan=plans("cluster"))
 def test_three_brokers_keep_their_guarantees(plan):
     assert_plan_holds(plan)

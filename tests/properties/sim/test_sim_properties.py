@@ -5,6 +5,7 @@ import pytest
 from hypothesis import Phase, given, settings
 from hypothesis import strategies as st
 
+from support.sizes import size
 from tautolog.campaign.profiles import PROFILES
 from tautolog.campaign.run import run_seed
 from tautolog.sim.choices import Seeded
@@ -16,10 +17,10 @@ QUICK = (Phase.explicit, Phase.generate, Phase.shrink)
 
 
 @pytest.mark.slow
-@settings(max_examples=4, phases=QUICK)
+@settings(max_examples=size(2, 4), phases=QUICK)
 @given(seed=st.integers(0, 2**63 - 1), profile=st.sampled_from(["default", "process"]))
 def test_same_seed_gives_the_same_history_and_disk(seed, profile):
-    short = attrs.evolve(PROFILES[profile], seconds=4)
+    short = attrs.evolve(PROFILES[profile], seconds=size(2, 4))
     first, again = (run_seed(seed, short) for _ in range(2))
     assert (first.digest, first.history) == (again.digest, again.history)
 

@@ -151,6 +151,8 @@ class Jobs(PartScenario):
         self._retries = draws.choose("retries", [1, 2, 3])
         self._database, self._counters = self.model.database, Counters()
         self._cases: list[_Case] = []
+        self._timestamps: dict[int, int] = {}
+        """By value, because a copy of a delayed message has the timestamp of its original."""
         self._log = Partition("first", 0)
         self._committed = self._hanging = self._losses = 0
 
@@ -255,7 +257,8 @@ class Jobs(PartScenario):
             self.draws.step(
                 f"message {offset} is fetched: {case.kind}, key {case.key}, {case.obstacles} refusals to come"
             )
-            messages.append(Message(SOURCE, 0, offset, case.key, b"%d" % case.value, case.headers, self.wall_ms))
+            timestamp = self._timestamps.setdefault(case.value, self.wall_ms)
+            messages.append(Message(SOURCE, 0, offset, case.key, b"%d" % case.value, case.headers, timestamp))
             messages[-1].timestamp -= 3_600_001 * (case.kind == "expired")
             messages[-1].origin = Origin("topic", case.value) if self._ids == "origin" else None
         self._partition.offsets.weigh({one.offset: 100 + one.offset for one in messages})

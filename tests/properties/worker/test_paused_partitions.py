@@ -19,7 +19,7 @@ from aiokafka import TopicPartition
 from aiokafka.structs import OffsetAndMetadata
 
 from support.draws import drawn
-from support.sizes import size
+from support.sizes import size, sweep
 from support.worker_world.kafka import PARTITIONS
 from support.worker_world.part import PartScenario
 from support.worker_world.scenario import SOURCE, named
@@ -185,6 +185,7 @@ class Pauses(PartScenario):
 
 
 @pytest.mark.quick("no leader-cut off")
+@sweep()
 @pytest.mark.parametrize(
     "variant",
     [(one, end) for one in ("denied", "missing", "no leader") for end in ("taken", "fenced", "cut off", "revoked")],

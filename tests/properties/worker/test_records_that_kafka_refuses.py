@@ -15,7 +15,7 @@ from typing import Any, Final
 import pytest
 
 from support.draws import drawn
-from support.sizes import size
+from support.sizes import size, sweep
 from support.worker_world.kafka import GROUP
 from support.worker_world.model_cluster import SIZE
 from support.worker_world.scenario import DEAD, SOURCE, Scenario, named
@@ -178,6 +178,7 @@ class Refusals(Scenario):
     "no leader-at-least-once",
     "unknown-transactional",
 )
+@sweep()
 @pytest.mark.parametrize(
     "variant", [(one, it) for one in _PROBLEMS for it in ("transactional", "at-least-once")], ids=named
 )

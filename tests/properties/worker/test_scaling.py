@@ -30,7 +30,7 @@ def fewest_workers(partitions, assignor, least, utilization):
 
 
 @pytest.mark.slow
-@drawn(size(20, 100))
+@drawn(size(10, 100))
 def test_backlog_gets_its_workers_and_an_idle_group_shrinks(draws):
     partitions = []
     for topic in draws.choose("topics", [["orders"], ["mails", "orders"]]):

@@ -12,7 +12,8 @@ from tautolog.campaign.profiles import PROFILES
 
 @pytest.mark.slow
 def test_some_seeds_of_a_cluster_hold():
-    assert failures(PROFILES["cluster"], seeds(2, 20)) == []
+    cluster = PROFILES["cluster"]
+    assert failures(attrs.evolve(cluster, seconds=size(8, cluster.seconds)), seeds(1, 20)) == []
 
 
 RARE = [

@@ -1,8 +1,10 @@
 """The simulator finds bugs that are injected into the server, the core and the clients, and the checkers report them."""
 
+import attrs
 import pytest
 
 from support.bugs import each_bug, findings
+from support.sizes import size
 from tautolog.campaign.profiles import PROFILES
 from tautolog.campaign.run import make_run, run_seed
 from tautolog.core.broker import Broker
@@ -39,7 +41,8 @@ def test_simulation_runs_the_broker_class_that_it_is_given():
             else:
                 super().receive(now, sender, message)
 
-    run = make_run(Seeded(1), PROFILES["calm"], Fsync.ALWAYS, make_broker=DeafToProduce, checks=Checks.DAMAGE)
+    calm = attrs.evolve(PROFILES["calm"], seconds=size(8, PROFILES["calm"].seconds))
+    run = make_run(Seeded(1), calm, Fsync.ALWAYS, make_broker=DeafToProduce, checks=Checks.DAMAGE)
     result = run.execute()
     assert ignored
     assert set(run.shared.ends.values()) == {0}, "no record has reached a log"
@@ -51,5 +54,6 @@ def test_simulation_runs_the_broker_class_that_it_is_given():
 @pytest.mark.slow
 @pytest.mark.parametrize("name", [name for name, profile in PROFILES.items() if profile.control])
 def test_control_profiles_are_violated(name):
+    profile = attrs.evolve(PROFILES[name], seconds=size(8, PROFILES[name].seconds))
     # one seed's workload may not trigger the mistake
-    assert any(run_seed(seed, PROFILES[name]).outcome is Outcome.VIOLATED for seed in range(6))
+    assert any(run_seed(seed, profile).outcome is Outcome.VIOLATED for seed in range(6))

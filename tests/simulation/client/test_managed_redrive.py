@@ -9,6 +9,7 @@ import pytest
 
 from support.managed_limits import ManagedLimits
 from support.simulated_commands import Commands
+from support.sizes import sweep
 from tautolog.protocol.errors import ErrorCode
 from tautolog.testing import simulated
 
@@ -27,6 +28,7 @@ def states(run):
     return [line.split("\t")[-1] for line in run.ok("dead-letters", "list", "orders.dead").splitlines()]
 
 
+@sweep()
 @pytest.mark.quick("week")
 @pytest.mark.parametrize(
     ("max_days", "letter_days", "state_days"),

@@ -13,7 +13,7 @@ from conformance import batches
 from conformance.talk import CONVERSATIONS
 from support.extremes import values
 from support.extremes.lab import SETTINGS, Lab
-from support.sizes import every, needs_minutes, seeds
+from support.sizes import every, needs_minutes, seeds, sweep
 from support.wire.raw_client import fetch_request, produce_request
 from tautolog.core import api
 from tautolog.core.configs import definitions
@@ -50,6 +50,7 @@ def assert_serves(lab):
     assert answer.responses[0].partition_responses[0].base_offset == 0
 
 
+@sweep()
 @pytest.mark.parametrize("seed", seeds(1))
 @pytest.mark.parametrize(
     ("handler", "port"), every(3, APIS), ids=every(3, [f"{handler.name}-{port}" for handler, port in APIS])
@@ -75,6 +76,7 @@ def test_each_field_of_each_api(handler, port, seed):
         assert all(process.is_serving for process in lab.brokers) or port == NODE_PORT  # a node may refuse its peers
 
 
+@sweep()
 @pytest.mark.parametrize("seed", seeds(1))
 @pytest.mark.parametrize("name", every(5, CONVERSATIONS))
 def test_conversation_with_extreme_values(name, seed):
@@ -106,6 +108,7 @@ STORING = [
 
 
 @pytest.mark.quick("consumer_group_range-0", "txn_new_epoch_in_a_transaction-0")
+@sweep()
 @pytest.mark.parametrize("seed", seeds(1))
 @pytest.mark.parametrize("name", every(5, STORING))
 def test_impossible_values_in_internal_topics(name, seed):
@@ -204,6 +207,7 @@ def broker_limits():
     return [item for item in found if item[0] not in {"node.id", "broker.id"}]
 
 
+@sweep()
 @pytest.mark.parametrize("seed", seeds(1))
 @pytest.mark.parametrize("part", every(4, range(16)))
 def test_broker_and_group_configs_at_their_limits(part, seed):

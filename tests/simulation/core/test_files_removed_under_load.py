@@ -111,7 +111,7 @@ def lose_each_file(count, end, patterns):
 
 
 @pytest.mark.slow
-@sweep(each=["count"])
+@sweep()
 @pytest.mark.parametrize("end", ["stop", "kill"])
 @pytest.mark.parametrize("count", [1, 2, 3])
 def test_no_write_fails_and_no_record_is_lost(count, end):

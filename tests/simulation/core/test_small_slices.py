@@ -19,4 +19,4 @@ def small_slices(monkeypatch):
     "profile", ["small-cluster", *size([], ["cluster", "transactions", "consumer-groups", "share-groups"])]
 )
 def test_seeds_hold(profile):
-    assert failures(PROFILES[profile], seeds(3)) == []
+    assert failures(PROFILES[profile], seeds(1, 3)) == []

@@ -9,7 +9,7 @@ import pytest
 
 from support.clusters.sim_lab import Lab
 from support.clusters.traces import failures, validated
-from support.sizes import seeds
+from support.sizes import seeds, size
 from tautolog.campaign.profiles import PROFILES
 from tautolog.campaign.run import run_seed
 from tautolog.core.runtime.protections import Protection
@@ -114,4 +114,4 @@ def test_one_seed_holds_and_tests_something():
 
 @pytest.mark.slow
 def test_seeds_hold():
-    assert failures(TRANSACTIONS, seeds(1, 20)) == []
+    assert failures(attrs.evolve(TRANSACTIONS, seconds=size(4, TRANSACTIONS.seconds)), seeds(1, 20)) == []

@@ -46,7 +46,7 @@ def test_each_weaker_setting_loses_records():
 @pytest.mark.parametrize(
     "changes",
     every(
-        2,
+        4,
         [
             {"failure": "leader", "acks": "1"},
             {"failure": "leader", "replication_factor": 1},

@@ -6,17 +6,22 @@ import subprocess
 import sys
 from functools import cache
 
+import attrs
 import pytest
 
-from support.sizes import sweep
+from support.sizes import size, sweep
 from tautolog.campaign.profiles import PROFILES
 from tautolog.campaign.run import run_seed
 from tautolog.campaign.runs.base import BaseRun
 
 
+def short(name):
+    return attrs.evolve(PROFILES[name], seconds=size(4, PROFILES[name].seconds))
+
+
 @cache
 def calm_run():
-    return run_seed(21, PROFILES["calm"])
+    return run_seed(21, short("calm"))
 
 
 def simulate(arguments, folder, out, **environment):
@@ -53,22 +58,22 @@ def test_result_does_not_depend_on_environment_or_folder(profile, seed, tmp_path
 @pytest.mark.slow
 @pytest.mark.parametrize("profile", ["default", "process", "disk"])
 def test_earlier_run_in_the_same_process_has_no_effect(profile):
-    first = run_seed(21, PROFILES[profile])
-    run_seed(22, PROFILES[profile])
-    again = run_seed(21, PROFILES[profile])
+    first = run_seed(21, short(profile))
+    run_seed(22, short(profile))
+    again = run_seed(21, short(profile))
     assert (first.history, first.digest) == (again.history, again.digest)
 
 
 @pytest.mark.slow
 def test_another_seed_gives_another_run():
-    assert calm_run().digest != run_seed(22, PROFILES["calm"]).digest
+    assert calm_run().digest != run_seed(22, short("calm")).digest
 
 
 @pytest.mark.slow
 def test_digest_depends_on_the_disk(monkeypatch):
     plain = calm_run()
     monkeypatch.setattr("tautolog.sim.disk.SimDisk.digest", lambda self: "other bytes")
-    other = run_seed(21, PROFILES["calm"])
+    other = run_seed(21, short("calm"))
     assert other.history == plain.history
     assert other.digest != plain.digest
 
@@ -82,7 +87,7 @@ def test_digest_does_not_depend_on_log_messages(monkeypatch):
         report(run, process, "info", "one more message")
 
     monkeypatch.setattr(BaseRun, "_reported", reworded)
-    other = run_seed(21, PROFILES["calm"])
+    other = run_seed(21, short("calm"))
     assert other.history != plain.history
     assert other.digest == plain.digest
 

@@ -8,7 +8,7 @@ from itertools import pairwise
 import pytest
 
 from support.draws import drawn
-from support.sizes import every, size
+from support.sizes import every, size, sweep
 from support.worker_world.scenario import DEAD, SOURCE, Scenario, named
 from tautolog.testing import simulated
 from tautolog.worker import Worker
@@ -121,6 +121,7 @@ class Expiry(Dependency):
 PLAIN, BATCHES = ("at-least-once", None), ("at-least-once", 10)
 
 
+@sweep()
 @pytest.mark.quick("lease-None")
 @pytest.mark.parametrize(
     "variant", [PLAIN, BATCHES, ("lease", None), ("inbox", None), ("transactional", None)], ids=named

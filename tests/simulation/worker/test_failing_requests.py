@@ -90,6 +90,10 @@ FAULT_SECONDS = 8
 ROWS = [[(*request, failure) for failure in f"{ANYWHERE} {codes}".split()] for request, codes in TABLE.items()]
 SAMPLE = [row[number % 5] for number, row in enumerate(ROWS)]
 """Each request once. The cells share a test, because its start costs as much as ten of them."""
+SAMPLE += [
+    ("CreateTopics", "plain", "NOT_CONTROLLER"),  # each attempt to start opens several connections
+    ("DescribeConfigs", "delayed", "TOPIC_AUTHORIZATION_FAILED"),
+]
 
 
 class Fault:

@@ -8,7 +8,7 @@ import pytest
 from aiokafka import AIOKafkaProducer
 from redis.asyncio import Redis
 
-from support.sizes import seeds
+from support.sizes import seeds, size, sweep
 from tautolog.testing import simulated
 from tautolog.worker import Reject, Worker
 from tautolog.worker.store import Progress
@@ -67,7 +67,7 @@ async def test_tokens_of_one_id_grow_from_partition_to_partition(world):
     assert ledger.tokens[0] < ledger.tokens[1] < ledger.tokens[2]
 
 
-@pytest.mark.parametrize("guarantee", ["lease", "inbox"])
+@pytest.mark.parametrize("guarantee", size(["lease"], ["lease", "inbox"]))
 @simulated(seeds=seeds(1, 5), faults=())
 async def test_token_does_not_fall_after_a_redriven_message_and_the_next_owner_has_a_greater_one(world, guarantee):
     ledger = await Ledger(world, guarantee).prepare()
@@ -140,6 +140,7 @@ async def test_owner_that_has_lost_its_partition_does_not_pass_on_the_token_of_a
     assert [token for token in ledger.tokens if token > taken[0]] == []
 
 
+@sweep()
 @pytest.mark.parametrize(
     ("ids", "confirmations"), [([None] * 6, 0), (list("abcdef"), 0), (["a", "b", None, None, "c", None], 2)], ids=str
 )

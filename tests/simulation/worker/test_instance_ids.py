@@ -10,6 +10,7 @@ import asyncio
 import pytest
 from aiokafka.admin import AIOKafkaAdminClient, NewPartitions
 
+from support.sizes import size
 from tautolog.testing import simulated
 from tautolog.worker import Worker, WorkerError
 
@@ -46,7 +47,7 @@ class Pods:
             await asyncio.sleep(1)
 
 
-@pytest.mark.parametrize("guarantee", ["at-least-once", "transactional"])
+@pytest.mark.parametrize("guarantee", size(["transactional"], ["at-least-once", "transactional"]))
 @simulated(seeds=1, faults=())
 async def test_older_of_two_workers_with_one_id_stops(world, guarantee):
     pods = Pods(world, await world.kafka(1, {"orders": 1}), guarantee)

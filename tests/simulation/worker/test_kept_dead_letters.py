@@ -11,6 +11,7 @@ from aiokafka import AIOKafkaConsumer, AIOKafkaProducer
 from aiokafka.admin.config_resource import ConfigResource, ConfigResourceType
 
 from support.managed_limits import ManagedLimits, batches_of
+from support.sizes import sweep
 from support.wire.admin import Admin
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.records.batch import parse
@@ -87,6 +88,7 @@ async def test_max_request_size_limits_the_compressed_letter(world, monkeypatch,
     assert {Codec.gzip, Codec.zstd} <= set(codecs)
 
 
+@sweep()
 @pytest.mark.parametrize("refusal", ["UNSUPPORTED_COMPRESSION_TYPE", "UNSUPPORTED_FOR_MESSAGE_FORMAT"])
 @guarantees
 @calm

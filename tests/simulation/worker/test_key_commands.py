@@ -9,6 +9,7 @@ import pytest
 from aiokafka import AIOKafkaConsumer, AIOKafkaProducer, TopicPartition
 from aiokafka.admin import AIOKafkaAdminClient, NewTopic
 
+from support.sizes import sweep
 from support.worker_world.tenants import Tenants
 from tautolog.client.key_commands import (
     DONE,
@@ -94,6 +95,7 @@ async def test_keys_are_listed_and_one_is_retried(world):
     assert await world.until(lambda: tenants.done == list(range(100)), 5)
 
 
+@sweep()
 @pytest.mark.parametrize("guarantee", ["at-least-once", "lease", "inbox", "transactional"])
 @simulated(seeds=1, faults=())
 async def test_giving_up_takes_only_the_queued_messages_of_one_key(world, guarantee):

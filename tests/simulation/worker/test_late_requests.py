@@ -11,6 +11,7 @@ import pytest
 from aiokafka import AIOKafkaConsumer, AIOKafkaProducer
 from aiokafka.errors import KafkaConnectionError, MessageSizeTooLargeError, UnknownError
 
+from support.sizes import sweep
 from tautolog.testing import simulated
 from tautolog.worker import Worker
 
@@ -72,6 +73,7 @@ async def copies_of(world, guarantee, delay=None):
         return [record.value for records in (await consumer.getmany(timeout_ms=5000)).values() for record in records]
 
 
+@sweep()
 @pytest.mark.parametrize("held", [END_TXN, PRODUCE, ADD_PARTITIONS, ADD_OFFSETS, TXN_OFFSET_COMMIT])
 @simulated(seeds=1, faults=())
 async def test_late_request_does_not_act_on_the_next_transaction(world, held):
@@ -89,6 +91,7 @@ async def test_mover_of_delayed_messages_takes_a_new_epoch_too(world):
     assert INIT_PRODUCER_ID in late.between[late.between.index(END_TXN) :]
 
 
+@sweep()
 @pytest.mark.parametrize(
     "error", [KafkaConnectionError, TimeoutError, UnknownError, MessageSizeTooLargeError, ValueError]
 )

@@ -9,6 +9,7 @@ from collections import Counter
 import pytest
 from aiokafka import AIOKafkaConsumer
 
+from support.sizes import sweep
 from support.unruly.scenario import BROKER
 from support.workers import running
 from tautolog.testing import simulated
@@ -46,6 +47,7 @@ async def test_messages_that_fail_again_and_again_leave_half_of_the_rate_to_good
     assert calls.count(b"up") == 30
 
 
+@sweep()
 @pytest.mark.parametrize(("tasks", "limit"), [(1, None), (4, None), (16, 2)])
 @calm
 async def test_retries_that_run_into_a_timeout_leave_time_to_good_messages(world, tasks, limit):

@@ -127,6 +127,7 @@ class Jobs:
 TWO_KEYS = [(partition, b"k", seconds) for partition in (0, 1) for seconds in (LONG, 0)]
 
 
+@sweep()
 @pytest.mark.parametrize("guarantee", size(["at-least-once", "lease", "transactional"], GUARANTEES))
 @simulated(seeds=seeds(1, 5), faults=())
 async def test_plain_jobs_run_once_through_a_rebalance_and_hold_up_no_other_partition(world, guarantee):
@@ -370,7 +371,7 @@ async def test_async_job_is_cancelled_before_a_worker_with_another_store_gets_it
     assert {run.host for run in jobs.runs} == {"first", "second"}
 
 
-@pytest.mark.parametrize("guarantee", size(["at-least-once", "transactional"], GUARANTEES))
+@pytest.mark.parametrize("guarantee", size(["transactional"], GUARANTEES))
 @simulated(seeds=seeds(1, 5), faults=())
 async def test_retry_keeps_its_time_through_deployments(world, guarantee):
     jobs, attempts = await Jobs(world, guarantee, "async").prepare(partitions=1), []

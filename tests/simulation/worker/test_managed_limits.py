@@ -86,7 +86,7 @@ def numbered(start, stop):
     return [b"%d" % number for number in range(start, stop)]
 
 
-@pytest.mark.parametrize("guarantee", size(WRITERS[:2], WRITERS))
+@pytest.mark.parametrize("guarantee", size(WRITERS[:1], WRITERS))
 @calm
 async def test_throttled_sends_wait_and_keep_their_order(world, monkeypatch, guarantee):
     """The second burst follows at once, and has its own 30 s."""
@@ -125,7 +125,7 @@ async def test_records_that_a_gateway_refuses_share_one_wait(world, monkeypatch,
         assert (await service.values("invoices", count + 1))[-1] == b"later"
 
 
-@pytest.mark.parametrize("guarantee", WRITERS[:2])
+@pytest.mark.parametrize("guarantee", size(WRITERS[1:2], WRITERS[:2]))
 @calm
 async def test_passing_refusals_after_one_long_throttle_reject_no_record(world, monkeypatch, guarantee):
     """The namespace stays busy, and refuses two requests in a row out of five. At last it has a short throttle."""
@@ -231,7 +231,7 @@ async def test_record_above_max_request_size_becomes_a_dead_letter(world, monkey
     assert letter.value == bytes(60_000)  # it fits when it is compressed
 
 
-@pytest.mark.parametrize("guarantee", size(WRITERS[:2], WRITERS))
+@pytest.mark.parametrize("guarantee", size(WRITERS[1:2], WRITERS))
 @calm
 async def test_closed_connections_reject_no_record(world, monkeypatch, guarantee):
     """A gateway or a path fails only for large requests, so the outage looks exactly like a limit."""

@@ -8,7 +8,7 @@ import pytest
 from aiokafka import AIOKafkaProducer
 from redis.asyncio import Redis
 
-from support.sizes import seeds
+from support.sizes import seeds, sweep
 from tautolog.testing import simulated
 from tautolog.worker import Worker
 
@@ -18,6 +18,7 @@ PLACE = "tautolog:{bank}:place"
 """The save of a record fails while this key is a list."""
 
 
+@sweep()
 @pytest.mark.quick("stop")
 @pytest.mark.parametrize("event", ["stop", "cancel", "deployment", "stop and other refusals"])
 @simulated(seeds=seeds(1, 5), faults=())

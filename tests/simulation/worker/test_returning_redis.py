@@ -11,7 +11,7 @@ import pytest
 from aiokafka import AIOKafkaProducer
 from redis.asyncio import Redis
 
-from support.sizes import seeds
+from support.sizes import seeds, size
 from support.workers import running
 from tautolog.testing import simulated
 from tautolog.worker import Worker, WorkerError
@@ -70,7 +70,7 @@ class Ledger:
             return [int(offset) for offset in await client.lrange("booked", 0, -1)]
 
 
-@pytest.mark.parametrize("guarantee", ["lease", "inbox"])
+@pytest.mark.parametrize("guarantee", size(["inbox"], ["lease", "inbox"]))
 @simulated(seeds=seeds(1, 5), faults=())
 async def test_clean_restart_interrupts_no_handler(world, guarantee, caplog):
     ledger = await Ledger(world, guarantee).start()
@@ -168,7 +168,7 @@ async def test_older_states_under_traffic_lose_and_repeat_nothing(world):
     assert await ledger.booked() == list(range(31))
 
 
-@pytest.mark.parametrize("guarantee", ["at-least-once", "lease"])
+@pytest.mark.parametrize("guarantee", size(["lease"], ["at-least-once", "lease"]))
 @simulated(seeds=1, faults=())
 async def test_concurrent_copies_run_once_across_a_restart(world, guarantee):
     """The lookups and the saves of ids share their calls, also those that the restart breaks."""

@@ -8,7 +8,7 @@ import pytest
 from aiokafka import AIOKafkaConsumer, AIOKafkaProducer
 from aiokafka.coordinator.assignors.roundrobin import RoundRobinPartitionAssignor
 
-from support.sizes import seeds
+from support.sizes import seeds, sweep
 from tautolog.testing import simulated
 from tautolog.worker import Worker, WorkerError
 from tautolog.worker.group.handovers import DELIMITER, _Assignor
@@ -178,6 +178,7 @@ class AssignorOf013(RoundRobinPartitionAssignor):
         return subscription
 
 
+@sweep(each=["leader"])
 @pytest.mark.slow
 @pytest.mark.parametrize("guarantee", ["lease", "transactional"])
 @pytest.mark.parametrize("leader", ["old", "new"])

@@ -15,7 +15,7 @@ import redis.asyncio
 from aiokafka import AIOKafkaConsumer, AIOKafkaProducer, TopicPartition
 from aiokafka.structs import OffsetAndMetadata
 
-from support.sizes import seeds, size
+from support.sizes import seeds, size, sweep
 from tautolog.client.protocol import Api
 from tautolog.protocol.messages import api_keys
 from tautolog.protocol.messages.delete_groups import DeleteGroupsRequest
@@ -136,6 +136,7 @@ class Shop:
         assert await self.world.until(lambda: not self.hosts[name].is_running)
 
 
+@sweep()
 @pytest.mark.slow
 @pytest.mark.parametrize("guarantee", ["at-least-once", "lease", "inbox", "transactional"])
 @simulated(seeds=seeds(1, 12), fault_seconds=size(20, 40))
@@ -293,6 +294,7 @@ async def test_old_ticks_do_not_run_again(world, cause):
     assert len(shop.calls) - len(shop.ticks()) == (0 if cause == "no offset" else 1), "at most the last one"
 
 
+@sweep()
 @pytest.mark.slow
 @pytest.mark.parametrize("guarantee", ["at-least-once", "inbox", "transactional"])
 @simulated(seeds=1, faults=())

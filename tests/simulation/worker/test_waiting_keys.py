@@ -10,7 +10,7 @@ import pytest
 from aiokafka import AIOKafkaProducer, TopicPartition
 from aiokafka.admin import AIOKafkaAdminClient, RecordsToDelete
 
-from support.sizes import seeds
+from support.sizes import seeds, sweep
 from support.worker_world.tenants import Tenants
 from tautolog.testing import simulated
 from tautolog.worker.partition import assigned, offsets
@@ -230,6 +230,7 @@ async def test_compaction_leaves_each_waiting_key_its_last_message(world):
     assert (sorted(tenants.done), tenants.is_in_order()) == ([0, 1, 98, 99, 100, 101], True)
 
 
+@sweep()
 @pytest.mark.parametrize(
     ("options", "delay_ms"),
     [({"delayed": True}, 2000), ({"delayed": True}, 0), ({"wait_on": ConnectionError, "first_delay": 4}, 0)],
@@ -245,6 +246,7 @@ async def test_delayed_messages_and_those_that_wait_for_a_dependency_are_parked(
     assert tenants.done[1:] == list(range(100))
 
 
+@sweep()
 @pytest.mark.parametrize("guarantee", ["at-least-once", "lease", "inbox", "transactional"])
 @simulated(seeds=seeds(1, 10))
 async def test_waiting_keys_under_faults_kills_freezes_and_rebalances(world, guarantee, caplog):

@@ -13,7 +13,7 @@ import redis.asyncio
 from aiokafka import AIOKafkaConsumer, AIOKafkaProducer, TopicPartition
 from aiokafka.errors import KafkaError
 
-from support.sizes import seeds
+from support.sizes import seeds, sweep
 from tautolog.testing import simulated
 from tautolog.worker import Reject, Worker
 
@@ -140,6 +140,7 @@ def in_order(effects):
     return sorted(first, key=lambda effect: effect[0]) == sorted(first)
 
 
+@sweep()
 @pytest.mark.slow
 @pytest.mark.parametrize("guarantee", GUARANTEES)
 @simulated(seeds=seeds(1, 10))

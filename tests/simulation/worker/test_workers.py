@@ -13,7 +13,7 @@ from aiokafka import AIOKafkaProducer
 from aiokafka.producer import message_accumulator
 
 from support.clusters.sim_lab import BROKER, Lab
-from support.sizes import every, seeds
+from support.sizes import every, seeds, size
 from tautolog.worker import Worker
 from tautolog.worker.attempt import Journal
 from tautolog.worker.running import run as worker_running
@@ -56,11 +56,12 @@ class Store(MemoryStore):
 class Shop:
     """A broker, a producer of orders and three workers."""
 
-    def __init__(self, seed, guarantee, monkeypatch, orders=ORDERS, seconds=0.2):
+    def __init__(self, seed, guarantee, monkeypatch, orders=ORDERS, seconds=0.2, kafka=()):
         self.choose = random.Random(seed)
         self.guarantee = guarantee
         self.orders = orders
         self.handler_seconds = seconds
+        self.kafka = {"session_timeout_ms": 2000, "heartbeat_interval_ms": 300, **dict(kafka)}
         self.lab = Lab(1, {"group.min.session.timeout.ms": "1000"}, seed=seed, partitions=4)
         clock = types.SimpleNamespace(time=self.seconds, monotonic=lambda: self.lab.now_ms / 1000)
         monkeypatch.setattr(
@@ -86,8 +87,7 @@ class Shop:
         await producer.stop()
 
     async def work(self, _):
-        kafka = {"session_timeout_ms": 2000, "heartbeat_interval_ms": 300}
-        worker = Worker("shop", bootstrap=f"{BROKER}:9092", guarantee=self.guarantee, concurrency=4, kafka=kafka)
+        worker = Worker("shop", bootstrap=f"{BROKER}:9092", guarantee=self.guarantee, concurrency=4, kafka=self.kafka)
 
         @worker.on("orders", first_delay=0.05)
         async def process(order):
@@ -142,10 +142,11 @@ def test_orders_are_processed_in_order_despite_crashes(seed, guarantee):
 @pytest.mark.slow
 def test_slow_handler_does_not_lose_its_membership():
     """Kafka's own clients lose their membership after five minutes without a poll."""
+    fewer_requests = {"session_timeout_ms": 10_000, "heartbeat_interval_ms": 3000, "fetch_max_wait_ms": 2500}
 
     def effects():
         with pytest.MonkeyPatch.context() as patches:
-            shop = Shop(1, "at-least-once", patches, orders=1, seconds=660)
+            shop = Shop(1, "at-least-once", patches, orders=1, seconds=660, kafka=size(fewer_requests, {}))
             with shop.lab.world:
                 assert shop.lab.until(lambda: shop.store.effects, 700_000)
                 shop.lab.run(5000)

@@ -4,8 +4,9 @@ import json
 
 from confluent_kafka import Consumer, Producer, TopicPartition
 
+from support.asking import ask_until
 from support.command import command
-from support.served import TIMEOUT_S, wait_for
+from support.served import TIMEOUT_S
 
 TOPIC = "events"
 SETTINGS = {"remote.log.manager.task.interval.ms": 200, "log.retention.check.interval.ms": 200}
@@ -43,7 +44,7 @@ def await_upload(served, records):
         row = partition(served)
         return (row["remote_bytes"] or 0) > records * SIZE - (2 << 20) and (row["local_bytes"] or 0) < 2 << 20
 
-    wait_for(done)
+    ask_until(done)
 
 
 def problems(served):

@@ -10,8 +10,12 @@ from support.served import TIMEOUT_S, Program, wait_for
 from support.sizes import size
 from tautolog.local.python import TAUTOLOG
 
-RECORDED_A_SECOND = size(30, 200)
+RECORDED_A_SECOND = size(10, 200)
+RECORDED_CLIENTS = size(1, 2)
+"""The number of producers, and that of consumers."""
 LINES_A_SECOND = 50
+WRITES_A_SECOND = size(1, 5)
+"""The brokers spend their time on requests, and hardly on bytes. Retention and compaction need only the bytes."""
 KEYS = 300
 CHECK_S = 1800
 """How long `tautolog record` may take to read everything again and to check it."""
@@ -37,8 +41,8 @@ class Feed(ExitStack):
 
     def _run(self):
         with suppress(BrokenPipeError):  # `finish` finds the exit code
-            while not self._stopping.wait(0.2):
-                numbers = range(self._sent, self._sent + LINES_A_SECOND // 5)
+            while not self._stopping.wait(1 / WRITES_A_SECOND):
+                numbers = range(self._sent, self._sent + LINES_A_SECOND // WRITES_A_SECOND)
                 self._process.stdin.write("".join(map(line, numbers)))
                 self._process.stdin.flush()
                 self._sent = numbers.stop
@@ -57,6 +61,7 @@ class Recording(ExitStack):
         super().__init__()
         self.history = history
         options = ["--out", history, "--seconds", "86400", "--rate", str(RECORDED_A_SECOND), "--json"]
+        options += ["--producers", str(RECORDED_CLIENTS), "--consumers", str(RECORDED_CLIENTS)]
         command = [*TAUTOLOG, "record", "--bootstrap", bootstrap, *options]
         self._process = self.enter_context(Program(command, stdout=subprocess.PIPE))
         # The command exits if a broker stops while it creates its topic.

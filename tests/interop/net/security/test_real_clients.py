@@ -12,7 +12,7 @@ import kafka
 import pytest
 
 from support.served import TIMEOUT_S, wait_for
-from support.sizes import size
+from support.sizes import size, sweep
 from tautolog.client import configs as client_config
 
 
@@ -68,6 +68,7 @@ def with_aiokafka(config, topic):
     asyncio.run(send())
 
 
+@sweep(each=["send", "options"])
 @pytest.mark.quick("SASL_PLAINTEXT-{'mechanism': 'SCRAM-SHA-256'}-with_aiokafka")
 @pytest.mark.parametrize("send", [with_librdkafka, with_kafka_python, with_aiokafka])
 @pytest.mark.parametrize(

@@ -5,6 +5,7 @@ import pytest
 from hypothesis import given, settings
 
 from support.broker.whole_broker import WholeBroker
+from support.sizes import size
 from tautolog.core.configs import definitions
 from tautolog.core.configs.definitions import BadValue
 from tautolog.core.controller.config_changes import Change, ConfigOperation, set_on
@@ -163,7 +164,7 @@ def errors(message):
 
 
 @pytest.mark.slow
-@settings(max_examples=2 * settings.default.max_examples)
+@settings(max_examples=size(80, 2000))
 @given(st.lists(REQUESTS, min_size=1, max_size=6))
 def test_any_request_is_answered_and_its_effect_survives_a_restart(requests):
     world = WholeBroker()

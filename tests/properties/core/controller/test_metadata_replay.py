@@ -10,6 +10,7 @@ from hypothesis import settings
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, rule
 
 from support.broker.whole_broker import WholeBroker
+from support.sizes import size
 from tautolog.core.configs.definitions import Resource
 from tautolog.core.controller.config_changes import Change, ConfigOperation
 from tautolog.core.runtime.ports import StorageError
@@ -166,5 +167,5 @@ class Metadata(RuleBasedStateMachine):
         assert set(self.world.broker.replicas.partitions) == expected
 
 
-Metadata.TestCase.settings = settings(stateful_step_count=40)
+Metadata.TestCase.settings = settings(max_examples=size(40, 1000), stateful_step_count=40)
 TestMetadata = pytest.mark.slow(Metadata.TestCase)

@@ -12,6 +12,17 @@ from support.sizes import FIRST_SEED, size
 from support.wire.wire_messages import build
 from tautolog.core import api
 
+OWN_TEXTS = {
+    "committed_metadata",
+    "member_id",
+    "instance_id",
+    "group_instance_id",
+    "rack_id",
+    "process_id",
+    "protocol_type",
+}
+"""These name no resource, and the client can read them again later. So they must not be the secret name."""
+
 
 def test_forbidden_resources_stay_hidden_and_unchanged():
     rounds = size(2, 60)
@@ -60,8 +71,8 @@ def test_forbidden_resources_stay_hidden_and_unchanged():
             "uuid": [*talk.ids.values(), bytes(16)],
             "records": [batch(b"x")],
         }
-        if field.name == "committed_metadata":  # the client would read its own text later, which may be the secret name
-            return "open"
+        if field.name in OWN_TEXTS:
+            return random.choice(["x.open", "x.open", "other", ""])
         if field.type.startswith("int"):
             return random.choice([-1, 0, 0, 1, 2])
         return random.choice(values[field.type]) if field.type in values and random.random() < 0.95 else NotImplemented

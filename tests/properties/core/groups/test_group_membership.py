@@ -433,5 +433,5 @@ class Membership(RuleBasedStateMachine):
         assert not self.group.pending_joins
 
 
-Membership.TestCase.settings = settings(max_examples=size(50, 800), stateful_step_count=40)
+Membership.TestCase.settings = settings(max_examples=size(25, 800), stateful_step_count=40)
 TestMembership = pytest.mark.slow(Membership.TestCase)

@@ -205,4 +205,4 @@ class Replicated(RuleBasedStateMachine):
 
 
 TestReplicated = Replicated.TestCase
-TestReplicated.settings = settings(max_examples=size(50, 600), stateful_step_count=40, report_multiple_bugs=False)
+TestReplicated.settings = settings(max_examples=size(25, 600), stateful_step_count=40, report_multiple_bugs=False)

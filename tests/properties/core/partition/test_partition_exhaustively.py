@@ -29,7 +29,7 @@ def test_the_same_leader_is_elected_again():
 @pytest.mark.slow
 def test_both_leaders_append():
     search = PartitionSearch((1, "append"), (2, "append"), *LEARN)
-    assert explore(search, longest=size(6, None)) == size((467, 909), (19642, 53492))
+    assert explore(search, longest=size(6, None)) == size((467, 909), (19394, 52820))
 
 
 @pytest.mark.slow

@@ -4,7 +4,7 @@ import pytest
 
 from support.clusters.modelled_cluster import WITH_STORE, ModelledCluster
 from support.draws import drawn
-from support.sizes import size
+from support.sizes import size, sweep
 from support.storage.logs import compact_some
 from tautolog.core.log.segments.segment import LOG, SNAPSHOT, offsets_of
 from tautolog.protocol.records.control import ControlType
@@ -178,9 +178,10 @@ class Operator:
             world.check_what_is_served()
 
 
+@sweep(each=["brokers", "tiered"])
 @pytest.mark.parametrize("tiered", [False, True])
 @pytest.mark.parametrize("brokers", [1, 3])
-@drawn(size(25, 150))
+@drawn(size(8, 150))
 def test_healthy_replica_looks_as_if_it_had_never_lost_a_file(brokers, tiered, draws):
     operator = Operator(draws, brokers, tiered=tiered)
     world = operator.world

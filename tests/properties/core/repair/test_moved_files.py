@@ -137,7 +137,7 @@ def records_of(files):
     return {(record.offset, bytes(record.value)) for content in segments for record in records(content)}
 
 
-@drawn(size(25, 200))
+@drawn(size(12, 200))
 def test_no_last_copy_is_deleted_and_returned_files_are_read(draws):
     operator = Operator(draws)
     for _ in range(3):

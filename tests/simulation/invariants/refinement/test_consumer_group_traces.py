@@ -6,7 +6,7 @@ import pytest
 from support.clusters import sim_lab
 from support.clusters.traces import rejection, traced_brokers, validated
 from support.groups.consumer_members import ConsumerMember, settle
-from support.sizes import seeds
+from support.sizes import seeds, size
 from tautolog.campaign.profiles import PROFILES
 from tautolog.campaign.run import run_seed
 from tautolog.core.runtime.protections import Protection
@@ -118,8 +118,8 @@ def test_simulated_group_conforms():
 
 @pytest.mark.slow
 def test_groups_conform_in_random_runs():
-    runs = seeds(1, 30)
-    assert conforming(runs, PROFILES["consumer-groups"]) > 0.6 * len(runs)
+    runs, profile = seeds(1, 30), PROFILES["consumer-groups"]
+    assert conforming(runs, attrs.evolve(profile, seconds=size(5, profile.seconds))) > 0.6 * len(runs)
 
 
 def restarted_static_member(group):

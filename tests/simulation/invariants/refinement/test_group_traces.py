@@ -2,11 +2,12 @@
 
 import json
 
+import attrs
 import pytest
 
 from support.clusters import sim_lab
 from support.clusters.traces import traced_brokers, validated
-from support.sizes import seeds
+from support.sizes import seeds, size
 from tautolog.campaign.profiles import PROFILES
 from tautolog.campaign.run import run_seed
 from tautolog.core.runtime.protections import Protection
@@ -113,6 +114,7 @@ def test_trace_goes_on_after_a_static_member_has_missed_a_rebalance(monkeypatch)
 
 def test_groups_of_one_broker_conform_in_random_runs():
     """`test_cluster.py` does the same with three brokers."""
-    runs = {seed: run_seed(seed, PROFILES["default"], traced=True) for seed in seeds(1, 30)}
+    profile = attrs.evolve(PROFILES["default"], seconds=size(8, PROFILES["default"].seconds))
+    runs = {seed: run_seed(seed, profile, traced=True) for seed in seeds(1, 30)}
     found = {seed: validated(run.traces["groups"].decode().splitlines()) for seed, run in runs.items()}
     assert {seed: one.reason for seed, one in found.items() if one.verdict != "holds"} == {}

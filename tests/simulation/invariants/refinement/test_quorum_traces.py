@@ -10,6 +10,7 @@ import pytest
 
 from support.clusters import sim_lab
 from support.clusters.traces import rejection, traced_brokers, validated
+from support.sizes import sweep
 from tautolog.core.metadata.records import ProducerIdsRecord
 from tautolog.core.quorum.election import Election
 from tautolog.core.quorum.follower import Follower
@@ -67,6 +68,7 @@ def after_vote(own, candidates):
     return script
 
 
+@sweep()
 @pytest.mark.quick("1-3-True")
 @pytest.mark.parametrize("restarts", [False, True])
 @pytest.mark.parametrize(("own", "candidates"), [(0, 3), (1, 3), (1, 2), (0, 0)])

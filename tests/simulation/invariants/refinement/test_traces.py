@@ -9,6 +9,7 @@ import pytest
 from click.testing import CliRunner
 
 from support.clusters.traces import validated
+from support.sizes import size
 from tautolog.campaign.profiles import PROFILES
 from tautolog.campaign.run import run_seed
 from tautolog.cli.evidence.conform import conform
@@ -26,7 +27,9 @@ def run(command, *arguments):
 
 
 @pytest.mark.slow
-def test_trace_of_a_run_conforms_to_the_model(tmp_path):
+def test_trace_of_a_run_conforms_to_the_model(tmp_path, monkeypatch):
+    profile = PROFILES["power-cut"]
+    monkeypatch.setitem(PROFILES, "power-cut", attrs.evolve(profile, seconds=size(5, profile.seconds)))
     options = "--seeds", 1, "--profile", "power-cut", "--json"
     _, plain = run(simulate, *options)
     code, traced = run(simulate, *options, "--trace", tmp_path / "traces")

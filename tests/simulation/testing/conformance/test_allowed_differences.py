@@ -2,6 +2,7 @@
 
 from collections import Counter
 from copy import deepcopy
+from itertools import islice
 from random import Random
 
 import attrs
@@ -66,18 +67,18 @@ def damaged(response, chance):
 
 
 def injected_faults(seed, examples):
-    """The differences of each damaged response."""
+    """The differences of each damaged response. Late ones cost most, because entries repeat all earlier ones."""
     comparison, chooser, chance = BrokerComparison(Reference()), Chooser(seed), Random(seed)
     for _ in range(examples):
         script = comparison.draw(chooser)
-        for index, exchange in enumerate(script.exchanges):
+        for index, exchange in enumerate(script.exchanges[: size(80, None)]):
             if exchange.expected and exchange.request.purpose != "setup":
                 yield entries_for(script, index, damaged(exchange.expected, chance))
 
 
 def test_entries_excuse_few_injected_faults():
     injected, excused, by_entry = Counter(), Counter(), Counter()
-    for entries in filter(None, injected_faults(FIRST_SEED, size(12, 60))):
+    for entries in islice(filter(None, injected_faults(FIRST_SEED, size(12, 60))), size(550, None)):
         name, entry = next(iter(entries.items()))
         injected[name] += 1
         if all(entries.values()):

@@ -9,6 +9,7 @@ import pytest
 
 from support.broker.whole_broker import WholeBroker
 from support.extremes.lists import HANDLERS, ONLY_OF_NODES, THINGS, FullBroker, entries_in, errors_in, newest_versions
+from support.sizes import sweep
 from tautolog.core.api import SHARE_STATES, _lists
 from tautolog.core.runtime.limits import SHIPPED, NodeLimits
 from tautolog.protocol.errors import ErrorCode
@@ -123,6 +124,7 @@ class Filling:
                 yield f"{kind} names: an answer of {costs[-1].answer_bytes} bytes"
 
 
+@sweep()
 @pytest.mark.slow
 @pytest.mark.parametrize("api", [name for name, handler in HANDLERS.items() if newest_versions(handler)])
 def test_each_list(api, brokers):

@@ -9,7 +9,7 @@ import pytest
 from support.broker.stepper import WALL_MS
 from support.clusters.missing_files import errors
 from support.clusters.modelled_cluster import WITH_STORE, ModelledCluster
-from support.sizes import seeds, size
+from support.sizes import seeds, size, sweep
 from support.storage.logs import compact_some
 from tautolog.client import health
 from tautolog.client.admin import stopping
@@ -221,6 +221,7 @@ HIDDEN = {
 }
 
 
+@sweep(each=["hidden", "leader", "max_keys"])
 @pytest.mark.parametrize("max_keys", [1, lone_records.MAX_KEYS])
 @pytest.mark.parametrize("leader", [1, 3])
 @pytest.mark.parametrize("hidden", HIDDEN)
@@ -526,6 +527,7 @@ def test_health_fails_and_nothing_is_truncated_while_the_records_cannot_be_set_a
     world.check_agreement(["d=1", "d=2", "n=1"])
 
 
+@sweep(each=["fault"])
 @pytest.mark.parametrize("fault", ["leader is killed", "follower loses power"])
 @pytest.mark.parametrize("steps", size(range(0, 16, 3), range(20)))
 def test_fault_while_an_in_sync_replica_gives_up_its_records_loses_no_newer_one(fault, steps):
@@ -546,6 +548,7 @@ def test_fault_while_an_in_sync_replica_gives_up_its_records_loses_no_newer_one(
     assert world.words(3)[-2:] == ["n=1", "n=2"]
 
 
+@sweep()
 @pytest.mark.parametrize("steps", size(range(0, 16, 3), range(20)))
 def test_replica_that_gives_up_its_records_does_not_lead_without_the_newer_ones(steps):
     world = with_undiscovered_difference()
