@@ -17,6 +17,8 @@ from typing import Final
 import attrs
 
 _TASKS: Final = "/proc/self/task"
+_NO_FUNCTION: Final = b"0"
+"""What `wchan` says of a thread that has fallen asleep, but is still in the run queue of a busy core."""
 STILL_SECONDS: Final = 0.1
 """Other systems only show that no thread moves for a while. A wrong guess there changes an order, and no verdict."""
 
@@ -34,28 +36,29 @@ class Rest:
 
 
 def rest() -> Rest | None:
-    """A snapshot of the other threads, or None if one of them can run."""
+    """A snapshot of the other threads, or None if one of them can run, or has not settled yet."""
     if not os.path.isdir(_TASKS):  # noqa: PTH112  # pathlib would double the cost of a snapshot
         time.sleep(STILL_SECONDS)
         frames = sys._current_frames()  # noqa: SLF001  # the documented way
         del frames[threading.get_ident()]
         return Rest({id_: (frame.f_code, frame.f_lasti) for id_, frame in frames.items()}, frozenset())
     switches = {}
-    outside = set()
+    functions = {}
     for id_ in map(int, os.listdir(_TASKS)):  # noqa: PTH208  # same
         if id_ == threading.get_native_id():
             continue
         try:
             status = _read(id_, "status")
-            function = _read(id_, "wchan")
+            functions[id_] = _read(id_, "wchan")
         except OSError:  # it has just ended
             return None
         if b"State:\tS" not in status:
             return None
         switches[id_] = [line for line in status.splitlines() if b"ctxt_switches" in line]
-        if b"futex" not in function and function != b"0":
-            outside.add(id_)
-    return Rest(switches, frozenset(outside))
+    named = {id_: function for id_, function in functions.items() if function != _NO_FUNCTION}
+    if 0 < len(named) < len(functions):  # some kernels never name a function
+        return None
+    return Rest(switches, frozenset(id_ for id_, function in named.items() if b"futex" not in function))
 
 
 def frames_of(thread: threading.Thread) -> Iterator[FrameType]:
