@@ -28,6 +28,7 @@ from tautolog.core.log.config import LogConfig
 from tautolog.core.metadata.publisher import Changes
 from tautolog.core.runtime.node import ITSELF, Answer, Outcome
 from tautolog.core.topic_creation import CREATE_TOPICS, TIMEOUT_MS
+from tautolog.net.last_entries import LastEntries
 from tautolog.net.server.node import Driver, Say
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages.create_topics import CreatableTopic, CreateTopicsRequest, CreateTopicsResponse
@@ -56,6 +57,7 @@ class RemovalPause:
     def __init__(self, broker: Broker, topics: Sequence[CreatableTopic]) -> None:
         self._broker = broker
         self._topics = topics
+        self._last = LastEntries(broker)
         self._is_started = False
         self.is_active = False
         broker.metadata.subscribe(self._changed)
@@ -68,7 +70,7 @@ class RemovalPause:
         if not self.is_active and (self._is_started or not (changes.configs or changes.partitions)):
             return
         broker = self._broker
-        self.is_active = any(_needed_configs(broker, topic) for topic in self._topics)
+        self.is_active = any(_needed_configs(broker, topic, self._last) for topic in self._topics)
         for_this = broker.image.configs.get((Resource.BROKER, str(broker.node_id)), {})
         if self.is_active:
             for_this = {**for_this, PAUSED: "true"}
@@ -116,19 +118,24 @@ async def create(
                 refused[result.name] = f"cannot be created: {reason}{advice}"
         settled = all(result.error_code in _DONE or result.name in refused for result in results)
         await asyncio.sleep(POLL_S if settled else 1)
-    return refused | _compare(broker, topics, say)  # only now, because a client of another broker may have been faster
+    last = LastEntries(broker)
+    refused |= _compare(broker, topics, last, say)  # only now, because a client of another broker may have been faster
+    if not refused:
+        accepted = {topic.name: _configs(topic) for topic in topics if not _needed_configs(broker, topic, last)}
+        _run_in_step(broker, driver, partial(last.note, accepted))
+    return refused
 
 
-def _compare(broker: Broker, topics: Sequence[CreatableTopic], say: Say) -> dict[str, str]:
+def _compare(broker: Broker, topics: Sequence[CreatableTopic], last: LastEntries, say: Say) -> dict[str, str]:
     """Warn of the topics that differ from their entries. Return the reason for each that loses records by that."""
     refused = {}
     starts_paused = BrokerConfig(dict(broker.config.all_layers())[Source.STATIC_BROKER]).get_bool(PAUSED)
-    follows_advice = starts_paused or any(_needed_configs(broker, topic) for topic in topics)
+    follows_advice = starts_paused or any(_needed_configs(broker, topic, last) for topic in topics)
     for topic in topics:
         if (existing := broker.image.topics.get(topic.name)) is None:
             continue
         different = {name: text for name, text in _configs(topic).items() if existing.configs.get(name) != text}
-        if needed := _needed_configs(broker, topic):
+        if needed := _needed_configs(broker, topic, last):
             lacks = f"already exists without {' and '.join(map('='.join, needed.items()))}"
             aim, configs = "To apply it", needed
             if removed := _removed_with(broker, {**existing.configs, **needed}, existing.configs):
@@ -168,14 +175,20 @@ def _command(topic: CreatableTopic, configs: Mapping[str, str], *, with_partitio
     return shlex.join(["tautolog", "topic", "alter", topic.name, *options, *partitions])
 
 
-def _needed_configs(broker: Broker, topic: CreatableTopic) -> dict[str, str]:
+def _needed_configs(broker: Broker, topic: CreatableTopic, last: LastEntries) -> dict[str, str]:
     """Return the configs of the entry that the existing topic lacks, if it removes more records without them.
 
-    A topic's own value counts as a later decision. A missing value may mean that the entry has never applied.
+    A topic's own value counts as a later decision, unless the entry has changed since the last start. A missing value
+    may mean that the entry has never applied.
     """
     if (existing := broker.image.topics.get(topic.name)) is None:
         return {}
-    lacking = {name: value for name, value in _configs(topic).items() if name not in existing.configs}
+    lacking = {
+        name: value
+        for name, value in _configs(topic).items()
+        if name not in existing.configs
+        or (existing.configs[name] != value and last.is_changed(topic.name, name, value))
+    }
     return lacking if _removed_with(broker, existing.configs, {**existing.configs, **lacking}) else {}
 
 
@@ -208,6 +221,9 @@ async def _ask(broker: Broker, driver: Driver, topics: list[CreatableTopic]) -> 
         broker.channel.caught_up(partial(outcomes.put_nowait, outcome))
 
     body = CreateTopicsRequest(topics, TIMEOUT_MS)
-    send: Callable[[], None] = partial(broker.channel.send, *CREATE_TOPICS, body, answered, client=ITSELF)
-    driver.step(partial(broker.durable, mark=send))  # this step runs any action at the present time
+    _run_in_step(broker, driver, partial(broker.channel.send, *CREATE_TOPICS, body, answered, client=ITSELF))
     return await outcomes.get()
+
+
+def _run_in_step(broker: Broker, driver: Driver, action: Callable[[], None]) -> None:
+    driver.step(partial(broker.durable, mark=action))  # this step runs any action at the present time

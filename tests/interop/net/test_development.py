@@ -153,6 +153,17 @@ def test_advice_for_existing_topics_that_delete_what_their_entries_keep_loses_no
     assert "paused" not in line["log"]
 
 
+def test_retention_that_is_raised_only_in_an_entry_loses_no_record(tmp_path):
+    with child("--data", tmp_path, "--topic=users:1:retention.ms=1") as line:
+        run_at(line, "produce", "users", stdin="tea")
+    options = ["--data", tmp_path, "--topic=users:1:retention.ms=-1", "--set=log.retention.check.interval.ms=1"]
+    assert "topic users already exists without retention.ms=-1" in refusal(*options)
+    with child(*options, "--set=log.removals.paused=true") as line:
+        run_at(line, "topic", "alter", "users", "--config", "retention.ms=-1")
+    with child(*options) as line:
+        assert run_at(line, "consume", "users") == "tea\n"
+
+
 def test_refused_start_removes_nothing_while_it_waits_for_other_brokers(tmp_path):
     with child("--brokers=1", "--data", tmp_path, "--topic=users") as line:
         run_at(line, "produce", "users", stdin="tea")

@@ -10,16 +10,32 @@ from tautolog.core.configs.broker import BrokerConfig
 from tautolog.net import first_topics
 
 
-def start(entry, configs, settings=(), others=()):
+class Files(dict):
+    """The small files of a node, which outlast a start."""
+
+    replace = dict.__setitem__
+
+    def size(self, path):
+        return len(self.get(path, b""))
+
+    def read(self, path, *_):
+        return self[path]
+
+
+def start(entry, configs, settings=(), others=(), files=None):
     """A client creates the topic while the node waits for other brokers. Return the refusals and the warnings."""
     image = SimpleNamespace(topics={}, brokers={1: SimpleNamespace(fenced=False)})
     broker, said = SimpleNamespace(image=image, config=BrokerConfig(dict(settings))), []
+    broker.small_files, broker.durable = Files() if files is None else files, lambda mark: mark()
+    driver = SimpleNamespace(step=lambda step: step())
 
     async def create():
         existing = SimpleNamespace(configs=configs, partitions=[0])
         asyncio.get_running_loop().call_soon(image.topics.update, {"users": existing, "orders": existing})
         wanted = topics.read([entry, *others])
-        return await first_topics.create(broker, None, wanted, 3, lambda _level, text: said.append(text), is_sole=False)
+        return await first_topics.create(
+            broker, driver, wanted, 3, lambda _level, text: said.append(text), is_sole=False
+        )
 
     return asyncio.run(create()), said
 
@@ -108,3 +124,30 @@ def test_topic_that_matches_its_entry_gets_no_warning():
 def test_warning_names_a_command_that_applies_the_entry():
     _, (warning,) = start("users:2:3:segment.ms=9:retention.ms=5", {"retention.ms": "5"})
     assert warning.endswith("tautolog topic alter users --config segment.ms=9 --partitions 2")
+
+
+OWN = {"retention.ms": "1000"}
+
+
+@pytest.mark.parametrize("before", ["users:1:3:retention.ms=1000", "users:1:3", "orders:1:3"])
+def test_entry_that_was_changed_to_keep_more_is_refused_until_the_topic_follows(before):
+    files, entry = Files(), "users:1:3:retention.ms=-1"
+    assert not start(before, OWN, files=files)[0]
+    for _ in range(2):
+        assert start(entry, OWN, files=files)[0]["users"].endswith("topic alter users --config retention.ms=-1")
+        assert not start(entry, OWN, {"log.removals.paused": "true"}, files=files)[0]
+    assert start(entry, {"retention.ms": "-1"}, files=files) == ({}, [])
+
+
+def test_topic_that_was_altered_after_its_entry_is_not_refused():
+    files, entry = Files(), "users:1:3:retention.ms=-1"
+    start("users:1:3:retention.ms=5", {"retention.ms": "5"}, files=files)
+    start(entry, {"retention.ms": "-1"}, files=files)
+    for _ in range(2):
+        assert not start(entry, OWN, files=files)[0]
+
+
+def test_entry_that_was_changed_to_keep_less_is_not_refused():
+    files = Files()
+    start("users:1:3:retention.ms=1000", OWN, files=files)
+    assert not start("users:1:3:retention.ms=5", OWN, files=files)[0]
