@@ -35,14 +35,15 @@ def report(monkeypatch, function_of):
 
 def test_thread_that_is_still_in_the_run_queue_is_not_taken_for_one_that_waits_for_a_lock(monkeypatch, sleepers):
     reader, waiter = sleepers
-    functions = {reader.native_id: b"0"}
-    report(monkeypatch, lambda id_: functions.get(id_, b"futex_do_wait"))
-    assert threads.rest() is None
-    functions[reader.native_id] = b"unix_stream_data_wait"
-    assert threads.rest().waits_outside(reader)
-    assert not threads.rest().waits_outside(waiter)
+    of_reader = iter([b"0", b"0", b"unix_stream_data_wait"])
+    report(monkeypatch, lambda id_: next(of_reader) if id_ == reader.native_id else b"futex_do_wait")
+    monkeypatch.setattr(threads, "STILL_SECONDS", 60)
+    rest = threads.rest()
+    assert rest.waits_outside(reader)
+    assert not rest.waits_outside(waiter)
 
 
-def test_threads_also_rest_if_the_kernel_never_names_a_function(monkeypatch, sleepers):
-    report(monkeypatch, lambda _: b"0")
+@pytest.mark.parametrize("of_others", [b"0", b"futex_do_wait"])
+def test_threads_also_rest_if_the_kernel_never_names_a_function(monkeypatch, sleepers, of_others):
+    report(monkeypatch, lambda id_: b"0" if id_ == sleepers[0].native_id else of_others)
     assert not any(map(threads.rest().waits_outside, sleepers))

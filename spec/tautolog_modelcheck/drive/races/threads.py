@@ -36,15 +36,27 @@ class Rest:
 
 
 def rest() -> Rest | None:
-    """A snapshot of the other threads, or None if one of them can run, or has not settled yet."""
+    """A snapshot of the other threads, or None if one of them can run."""
     if not os.path.isdir(_TASKS):  # noqa: PTH112  # pathlib would double the cost of a snapshot
         time.sleep(STILL_SECONDS)
         frames = sys._current_frames()  # noqa: SLF001  # the documented way
         del frames[threading.get_ident()]
         return Rest({id_: (frame.f_code, frame.f_lasti) for id_, frame in frames.items()}, frozenset())
+    deadline = time.monotonic() + STILL_SECONDS
+    while (snapshot := _sleeping_threads()) is not None:
+        switches, functions = snapshot
+        named = {id_: function for id_, function in functions.items() if function != _NO_FUNCTION}
+        if len(named) in {0, len(functions)} or time.monotonic() > deadline:  # some kernels never name a function
+            return Rest(switches, frozenset(id_ for id_, function in named.items() if b"futex" not in function))
+        time.sleep(0.001)
+    return None
+
+
+def _sleeping_threads() -> tuple[object, dict[int, bytes]] | None:
+    """The context switches of the other threads, and the function in which each one sleeps. None if one can run."""
     switches = {}
     functions = {}
-    for id_ in map(int, os.listdir(_TASKS)):  # noqa: PTH208  # same
+    for id_ in map(int, os.listdir(_TASKS)):  # noqa: PTH208  # see `rest`
         if id_ == threading.get_native_id():
             continue
         try:
@@ -55,10 +67,7 @@ def rest() -> Rest | None:
         if b"State:\tS" not in status:
             return None
         switches[id_] = [line for line in status.splitlines() if b"ctxt_switches" in line]
-    named = {id_: function for id_, function in functions.items() if function != _NO_FUNCTION}
-    if 0 < len(named) < len(functions):  # some kernels never name a function
-        return None
-    return Rest(switches, frozenset(id_ for id_, function in named.items() if b"futex" not in function))
+    return switches, functions
 
 
 def frames_of(thread: threading.Thread) -> Iterator[FrameType]:
