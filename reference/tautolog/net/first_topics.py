@@ -120,9 +120,8 @@ async def create(
         await asyncio.sleep(POLL_S if settled else 1)
     last = LastEntries(broker)
     refused |= _compare(broker, topics, last, say)  # only now, because a client of another broker may have been faster
-    if not refused:
-        accepted = {topic.name: _configs(topic) for topic in topics if not _needed_configs(broker, topic, last)}
-        _run_in_step(broker, driver, partial(last.note, accepted))
+    accepted = [topic for topic in topics if topic.name not in refused and not _needed_configs(broker, topic, last)]
+    _run_in_step(broker, driver, partial(last.note, {topic.name: _configs(topic) for topic in accepted}))
     return refused
 
 
@@ -146,7 +145,7 @@ def _compare(broker: Broker, topics: Sequence[CreatableTopic], last: LastEntries
             else:
                 refused[topic.name] = (
                     f"{lacks}, so it would lose records that its entry keeps. To accept the topic as it is, remove "
-                    f"that config from the entry. {aim}, start as the last line says, and run: {command}"
+                    f"that config from the entry. {aim}, start as described below, and run: {command}"
                 )
         elif different or topic.num_partitions not in {-1, len(existing.partitions)}:
             text = (

@@ -151,3 +151,10 @@ def test_entry_that_was_changed_to_keep_less_is_not_refused():
     files = Files()
     start("users:1:3:retention.ms=1000", OWN, files=files)
     assert not start("users:1:3:retention.ms=5", OWN, files=files)[0]
+
+
+def test_entry_is_stored_although_another_one_is_refused():
+    files = Files()
+    refused, _ = start("users:1:3:retention.ms=1000", OWN, others=["orders:1:3:compact"], files=files)
+    assert list(refused) == ["orders"]
+    assert "users" in start("users:1:3:retention.ms=-1", OWN, files=files)[0]
