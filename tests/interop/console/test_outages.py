@@ -1,6 +1,8 @@
 """While a part of the cluster is down, the console and the commands say what they cannot see."""
 
 import json
+import os
+import signal
 
 from click.testing import CliRunner
 
@@ -66,6 +68,7 @@ def test_offline_partition_is_missing_from_no_total_in_silence(serve, tab, monke
 
 def test_nothing_is_in_sync_without_a_controller(serve, tab, monkeypatch):
     cluster, url, run = start(serve, replicas=3)
+    os.kill(cluster.pid_of(3), signal.SIGSTOP)  # otherwise it could still help to move the partition of broker 2
     cluster.kill(2)
     cluster.kill(3)
     tab.visit(f"{url}#cluster", "may be out of date")
