@@ -20,7 +20,7 @@ run: $(DEMO_READY)
 	@$(BIN)/tautolog demo
 
 # ARGS="..." gives more options to pytest, for example --junitxml=FILE for the duration of each test.
-PYTEST := $(BIN)/python -m pytest -rfER --rerun-show-tracebacks --failures-at-once --durations=10 --cpu-times=30 $(ARGS)
+PYTEST := $(BIN)/python -m pytest -rfER --rerun-show-tracebacks --failures-at-once --durations=10 $(ARGS)
 
 # These tests hardly wait, and each process needs many seconds to collect them. So there is only one for each core.
 test: $(READY)
