@@ -15,6 +15,7 @@ from support.broker.lone_controller import LoneController
 from support.draws import drawn
 from support.sizes import size
 from tautolog.core.configs.definitions import Resource
+from tautolog.core.controller import last_followers
 from tautolog.core.controller.spreading import NEXT_MS
 from tautolog.core.metadata import cordons, displaced
 from tautolog.core.metadata.records import ConfigRecord
@@ -27,6 +28,12 @@ from tautolog.sim.stepped.cluster import callee_of
 INTERVAL_MS = 300_000
 SIZE = 1000
 SETTINGS = {"broker.session.timeout.ms": 1 << 30, "auto.leader.rebalance.enable": "false"}
+
+
+@pytest.fixture(autouse=True)
+def without_waiting_for_fetches(monkeypatch):
+    """Played brokers never fetch the metadata, so the controller would look for that in vain every 10 ms."""
+    monkeypatch.setattr(last_followers, "LOOK_MS", INTERVAL_MS)
 
 
 class Cluster(LoneController):
