@@ -8,7 +8,7 @@ import shutil
 import tempfile
 from collections.abc import Callable, Generator, Iterable, Sequence
 from contextlib import closing
-from functools import partial
+from functools import cache, partial
 from itertools import islice
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
@@ -106,7 +106,7 @@ class Explorer:
         with without_collections():
             load_compiled()
             recording.prepare()
-            _load_broker()
+            load_broker()
         self._test = prepare(test, imports or ImportLog())
 
     def explore(self) -> Report:
@@ -289,7 +289,8 @@ def _with_inputs(plan: Plan, inputs: dict[str, Any]) -> Plan:
     return attrs.evolve(plan, workload={**plan.workload, "inputs": inputs}) if inputs else plan
 
 
-def _load_broker() -> None:
+@cache
+def load_broker() -> None:
     """Start a broker once. This loads its modules, so that the forked processes have them."""
     with World(Seeded(0)) as world:
         Cluster(world, 1).start()

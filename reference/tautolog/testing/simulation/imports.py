@@ -108,6 +108,8 @@ class ModuleCopies:
         modules of the application count.
         """
         modules = self._modules
+        if not any(map(modules.has_second_copy, modules.of_hosts)):
+            return {}  # the search would parse several files in each run
         importers: dict[str, list[Namespace | None]] = {}
         waiting = [(name, is_direct, by) for code, is_direct in self._code() for name, by in self._imports_of(code)]
         seen: set[tuple[str, bool]] = set()

@@ -100,6 +100,8 @@ class Inner:
         self._task: InnerTask = self._connection.recv()
         self._connection.send(Ready())
         self._moved: set[str] = set()
+        file = Path(os.path.normpath(config.rootpath / self._task.place.partition("::")[0]))
+        self._way_to_test = {file, *file.parents, *(folder / "__init__.py" for folder in file.parents)}
         self.outcome = InnerOutcome()
         self.imports = ImportLog()
         self.imports.install()
@@ -110,6 +112,11 @@ class Inner:
     def pytest_sessionstart(self, session: pytest.Session) -> None:
         """Collect only this test."""
         session.config.args = [str(session.config.rootpath / self._task.place)]
+
+    @pytest.hookimpl(tryfirst=True)
+    def pytest_ignore_collect(self, collection_path: Path) -> bool | None:
+        """On its way to the test, pytest would make a node for each entry of each folder, and then drop it."""
+        return None if collection_path in self._way_to_test else True
 
     @pytest.hookimpl(hookwrapper=True, tryfirst=True)
     def pytest_collection_modifyitems(self, items: list[pytest.Item]) -> Generator[None, Any, None]:

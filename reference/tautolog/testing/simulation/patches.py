@@ -26,6 +26,7 @@ import gc
 import inspect
 import os
 import sys
+import weakref
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import suppress
@@ -43,6 +44,9 @@ from tautolog.testing.simulation.sharing import Sharing, look_up
 from tautolog.testing.simulation.source import Assignment, Usage
 
 _MUTABLE: Final = (dict, list, set, deque)
+_listed_classes: Final[list[Any]] = []
+_listed: Final[list[weakref.ref[Any]]] = []
+"""The objects of `_listed_classes`."""
 
 
 def _patcher_classes() -> list[Any]:
@@ -58,6 +62,30 @@ def mocks() -> list[Any]:
     import unittest.mock  # noqa: PLC0415  # it is slow, and only a simulated test needs it
 
     return [unittest.mock, *filter(None, [sys.modules.get("mock.mock")])]
+
+
+def _watch(kind: Any, on_created: Callable[[Any], object]) -> None:
+    create = kind.__init__
+
+    @wraps(create)
+    def created(patcher: Any, *arguments: Any, **options: Any) -> None:
+        create(patcher, *arguments, **options)
+        on_created(patcher)
+
+    kind.__init__ = created
+
+
+def list_patchers() -> list[Any]:
+    """What `find_patchers` returns. Only the first call in a process and its forks searches the heap; later patchers are noted."""
+    kinds = _patcher_classes()
+    if new := [kind for kind in kinds if kind not in _listed_classes]:
+        _listed[:] = map(weakref.ref, find_patchers())
+        _listed_classes.extend(new)
+        for kind in new:
+            _watch(kind, lambda patcher: _listed.append(weakref.ref(patcher)))
+    patchers = [patcher for reference in _listed if type(patcher := reference()) in kinds]
+    _listed[:] = map(weakref.ref, patchers)
+    return patchers
 
 
 def find_patchers() -> list[Any]:
@@ -193,20 +221,13 @@ class Patches:
     def install(self) -> None:
         """Watch the patches and the assignments from now on."""
         for kind in _patcher_classes():
-            self._watch(kind)
+            _watch(kind, self._add)
         self._modules.on_test_import = self._resolve
         self._resolve()
 
-    def _watch(self, kind: Any) -> None:
-        create = kind.__init__
-
-        @wraps(create)
-        def created(patcher: Any, *arguments: Any, **options: Any) -> None:
-            create(patcher, *arguments, **options)
-            if self._modules.current is None:
-                self._patchers.append(patcher)
-
-        kind.__init__ = created
+    def _add(self, patcher: Any) -> None:
+        if self._modules.current is None:
+            self._patchers.append(patcher)
 
     def _resolve(self) -> None:
         """Note what the owners of the assignments have, as soon as their modules are loaded."""

@@ -18,7 +18,7 @@ import attrs
 from tautolog.testing.application.check import BLIND_SPOTS
 from tautolog.testing.simulation.crossing import Crossing, received
 from tautolog.testing.simulation.imports import ImportLog, ModuleCopies, Namespace, is_among
-from tautolog.testing.simulation.patches import Applied, Patches, find_patchers, mocks, unreadable_tools
+from tautolog.testing.simulation.patches import Applied, Patches, list_patchers, mocks, unreadable_tools
 from tautolog.testing.simulation.runtime import loading
 from tautolog.testing.simulation.runtime.application import Launch
 from tautolog.testing.simulation.runtime.folder import Folder
@@ -44,6 +44,8 @@ class Prepared:
 
     function: Callable[..., object]
     source: Usage
+    modules: Modules
+    """Each run changes it only in its own process."""
     patchers: Sequence[Any]
     imports: ImportLog
     unreadable_tools: Sequence[str]
@@ -52,8 +54,7 @@ class Prepared:
 def prepare(test: Callable[..., object], imports: ImportLog) -> Prepared:
     """Look at a test once, after its fixtures have run."""
     source = source_of(test, imports.conftests)
-    Modules(Path.cwd(), source.files)  # it fills the caches, so that no seed sorts the modules again
-    return Prepared(test, source, find_patchers(), imports, unreadable_tools())
+    return Prepared(test, source, Modules(Path.cwd(), source.files), list_patchers(), imports, unreadable_tools())
 
 
 def notes_of_crash(place: Path) -> list[str]:
@@ -127,7 +128,8 @@ class Launcher:
         on_effect: Callable[[str, str], None],
     ) -> None:
         self.folder = folder
-        self.modules = Modules(folder.project, prepared.source.files)
+        self.modules = prepared.modules
+        self.modules.sort_loaded()
         self._sharing = Sharing(self.modules, prepared.source, shared, separate)
         self._patches = Patches(self.modules, prepared.source, self._sharing, prepared.patchers)
         self._prepared = prepared

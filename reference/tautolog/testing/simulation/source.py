@@ -22,6 +22,7 @@ import ast
 import inspect
 import sys
 from collections.abc import Callable, Iterable, Iterator
+from functools import cached_property
 from importlib.util import resolve_name
 from pathlib import Path
 from typing import Any, Final
@@ -77,7 +78,12 @@ class Usage:
 class _File:
     def __init__(self, path: str, package: str) -> None:
         self.tree = ast.parse(Path(path).read_bytes()) if Path(path).is_file() else ast.Module([], [])
-        nodes = list(ast.walk(self.tree))
+        self.parents: dict[ast.AST, ast.AST] = {}
+        nodes: list[ast.AST] = [self.tree]
+        for node in nodes:  # the order of `ast.walk`, which would need a second pass for the parents
+            for child in ast.iter_child_nodes(node):
+                self.parents[child] = node
+                nodes.append(child)
         imported = dict(pair for node in nodes for pair in _imports(node, package))
 
         def dotted(node: ast.AST) -> str:
@@ -86,7 +92,6 @@ class _File:
             return imported.get(node.id, "") if isinstance(node, ast.Name) else ""
 
         self.names = {node: name for node in nodes if (name := dotted(node))}
-        self.parents = {child: node for node in nodes for child in ast.iter_child_nodes(node)}
 
 
 def _imports(node: ast.AST, package: str) -> Iterator[tuple[str, str]]:
@@ -156,6 +161,11 @@ class _Reader:
                 roots += [one for one in self._defined.get(name, ()) if one not in roots]
         return found
 
+    @cached_property
+    def _during(self) -> list[ast.AST]:
+        return self._reach(self._test)
+
+    @cached_property
     def _early(self) -> list[ast.AST]:
         """What pytest runs before the test."""
         roots: list[ast.AST] = [
@@ -204,8 +214,9 @@ class _Reader:
             if not (parent in self._names or is_changed or is_patched or _last_name(node) == "clear"):
                 yield node
 
+    @cached_property
     def _outside_of_programs(self) -> list[ast.AST]:
-        calls = [node for node in self._reach(self._test) if isinstance(node, ast.Call)]
+        calls = [node for node in self._during if isinstance(node, ast.Call)]
         starts = [one for one in calls if isinstance(one.func, ast.Attribute) and one.func.attr == "run" and one.args]
         programs = {one.args[0] for one in starts if self._names.get(one.func) is None}  # not `asyncio.run`
         names = {one.id for one in programs if isinstance(one, ast.Name)}
@@ -214,7 +225,7 @@ class _Reader:
     def _used(self) -> Iterator[ast.AST]:
         decorators = [decorator for node in self._top for decorator in getattr(node, "decorator_list", ())]
         registering = list(_walk(decorators, lambda _: False))
-        return self._read([*self._outside_of_programs(), *self._early(), *registering])
+        return self._read([*self._outside_of_programs, *self._early, *registering])
 
     def _registering(self) -> Iterator[ast.AST]:
         """As in `event.listen(Session, "commit", fail)`, or in a decorator of a function that nothing names."""
@@ -223,7 +234,7 @@ class _Reader:
         for node in self._parents:
             if isinstance(node, ast.Assign) and self._has_function(node.value, functions):
                 functions.update(map(_last_name, node.targets))
-        for node in [*self._outside_of_programs(), *self._early(), *self._top]:
+        for node in [*self._outside_of_programs, *self._early, *self._top]:
             match node:
                 case ast.FunctionDef() | ast.AsyncFunctionDef():
                     if node.name not in named and not isinstance(self._parents[node], ast.ClassDef):
@@ -253,9 +264,9 @@ class _Reader:
         return node
 
     def _observed(self) -> Iterator[ast.AST]:
-        nodes = self._outside_of_programs()
+        nodes = self._outside_of_programs
         yield from (node for node in self._read(nodes) if self._has_arguments(node) or self._is_used(node))
-        yield from (node for node in self._read(self._early()) if self._has_arguments(node))
+        yield from (node for node in self._read(self._early) if self._has_arguments(node))
 
     def _has_arguments(self, node: ast.AST) -> bool:
         """Whether the name is called with arguments, as in `billing.configure(url)`."""
@@ -276,14 +287,13 @@ class _Reader:
         return not isinstance(user, ast.Expr)
 
     def source(self, files: tuple[str, ...]) -> Usage:
-        during = self._reach(self._test)
-        early = dict.fromkeys(self._assignments(self._early(), is_early=True))
-        late = (one for one in self._assignments(during, is_early=False))
+        early = dict.fromkeys(self._assignments(self._early, is_early=True))
+        late = (one for one in self._assignments(self._during, is_early=False))
         observed = list(self._observed())
         return Usage(
             files,
             tuple(early | dict.fromkeys(one for one in late if attrs.evolve(one, is_early=True) not in early)),
-            tuple(dict.fromkeys(self._names[node] for node in self._read(during))),
+            tuple(dict.fromkeys(self._names[node] for node in self._read(self._during))),
             tuple(dict.fromkeys(self._names[node] for node in self._used())),
             tuple(dict.fromkeys(self._names[node] for node in observed)),
             tuple(dict.fromkeys(self._names[node] for node in self._registering() if node in self._names)),

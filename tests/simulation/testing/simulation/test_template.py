@@ -79,6 +79,9 @@ def is_fork(test):
 
 
 CHANGES = """
+UNCLOSED = open(f"{os.getpid()}.txt", "w")
+UNCLOSED.write("flushed at the exit")
+
 test_first = probing()
 
 def before_test_moved():
@@ -135,6 +138,7 @@ def test_template_serves_until_the_session_changes_what_a_process_inherits(pytes
 
     first, moved, variables, umask, _ = map(notes, names)
     assert first["clients"] == []
+    assert Path(f"{first['pid']}.txt").read_text("utf-8") == "flushed at the exit"
     assert moved | {"pid": 0} == first | {"pid": 0, "first_test": "test_suite.py::test_moved (call)"}
     assert variables["colour"] == "green"
     assert "/added" in variables["path"]

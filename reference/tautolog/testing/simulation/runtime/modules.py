@@ -112,7 +112,12 @@ class Modules:
         """The modules that could be imported once, but whose last import by a host has failed."""
         self.on_test_import: Callable[[], object] = lambda: None
         """Called when the test has imported a module."""
-        for name, module in list(sys.modules.items()):
+        self.sort_loaded()
+
+    def sort_loaded(self) -> None:
+        """Find the kind of each loaded module that has none yet. A look at the others would copy their pages in a fork."""
+        for name in [name for name in list(sys.modules) if name not in self._kinds]:
+            module: Any = sys.modules.get(name)
             if (spec := spec_of(module)) is not None and self._sort(name, spec) is not ModuleKind.COMMON:
                 loading.note_loaded(module, spec)
 

@@ -41,7 +41,7 @@ from typing import Any, Final
 
 from tautolog.sim.loop import SimLoop
 from tautolog.sim.world import World
-from tautolog.testing.simulation.runtime.stdlib.patching import redirect
+from tautolog.testing.simulation.runtime.stdlib.patching import identity, redirect
 from tautolog.testing.simulation.runtime.threads import running, switch_point
 
 _SECOND_NS: Final = 1_000_000_000
@@ -144,14 +144,14 @@ def _replace(undo: ExitStack, where: Any, name: str, value: Any) -> None:
 
 
 def replace_everywhere(undo: ExitStack, substitutes: dict[int, Any]) -> None:
-    """Replace values in all modules that have imported them. The keys are their ids."""
+    """Replace values in all modules that have imported them. The keys are their `identity`."""
     for module in list(sys.modules.values()):
         names = getattr(module, "__dict__", {})
-        if substitutes.keys().isdisjoint(map(id, names.values())):
+        if substitutes.keys().isdisjoint(map(identity, names.values())):
             continue  # true for nearly all modules, and several times as fast as the loop
         for name, value in list(names.items()):
-            if id(value) in substitutes:
-                _replace(undo, module, name, substitutes[id(value)])
+            if identity(value) in substitutes:
+                _replace(undo, module, name, substitutes[identity(value)])
 
 
 def _pin_calendar(undo: ExitStack) -> None:

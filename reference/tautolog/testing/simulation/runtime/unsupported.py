@@ -23,7 +23,7 @@ from tautolog.common.extras import how_to_install
 from tautolog.sim.loop import SimLoop
 from tautolog.sim.world import World
 from tautolog.testing.simulation.runtime.pinning import running_loop
-from tautolog.testing.simulation.runtime.stdlib.patching import put
+from tautolog.testing.simulation.runtime.stdlib.patching import identity, put
 from tautolog.testing.simulation.runtime.threads import running
 
 INSTEAD: Final = "test it with the fixture `kafka` or `kafka_cluster`, which runs real brokers over TCP"
@@ -73,7 +73,7 @@ _EXTRAS: Final = {
 _project: Final = [Path()]
 """The folder to which the names of files are relative."""
 _replaced: Final[list[object]] = []
-"""Keeps the ids of refused functions in use."""
+"""Keeps the identities of refused functions in use."""
 
 
 class CannotSimulate(RuntimeError):  # noqa: N818  # named after what happened
@@ -159,7 +159,7 @@ def load_compiled() -> None:
 def refuse(project: Path) -> dict[int, Any]:
     """Let the run fail when a program uses subprocesses, TLS or a compiled module. Nothing undoes this.
 
-    Return the substitutes for values that modules may have imported, by the ids of the originals.
+    Return the substitutes for values that modules may have imported, by the `identity` of the originals.
     """
     _project[0] = project
     if confluent := sys.modules.get(_CONFLUENT):
@@ -197,7 +197,7 @@ def refuse(project: Path) -> dict[int, Any]:
 
     for name in ("acquire", "__enter__"):
         put(_multiprocessing.SemLock, name, acquire)
-    substitutes = {id(value): _substitute(name, value, stop) for name, value in _found()}
+    substitutes = {identity(value): _substitute(name, value, stop) for name, value in _found()}
     for name in {*_REFUSED_WHEN_IMPORTED, _UVICORN, _BYTEWAX} & sys.modules.keys():
         substitutes |= refuse_library(name)
     return substitutes
@@ -218,7 +218,7 @@ def refuse_library(name: str) -> dict[int, Any]:
             owner = reduce(getattr, path, sys.modules[name])
             refusal = _refusal(f"{name}.{dotted}")
             if not path:
-                substitutes[id(getattr(owner, last))] = refusal
+                substitutes[identity(getattr(owner, last))] = refusal
                 _replaced.append(getattr(owner, last))
             put(owner, last, refusal)
     return substitutes
@@ -242,8 +242,10 @@ def _limit_bytewax(engine: Any) -> dict[int, Any]:
         real = getattr(engine, name)
         if inspect.isbuiltin(real):
             _replaced.append(real)
-            substitutes[id(real)] = _refusal(threads) if name == "cluster_main" else partial(with_one_worker, real)
-            put(engine, name, substitutes[id(real)])
+            substitutes[identity(real)] = (
+                _refusal(threads) if name == "cluster_main" else partial(with_one_worker, real)
+            )
+            put(engine, name, substitutes[identity(real)])
     return substitutes
 
 

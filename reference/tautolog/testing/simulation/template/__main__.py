@@ -7,6 +7,7 @@ template does not depend on earlier tests.
 
 from __future__ import annotations
 
+import atexit
 import gc
 import importlib
 import os
@@ -38,6 +39,7 @@ def main() -> NoReturn:
     mask = signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGINT, signal.SIGCHLD})
     if _is_traced():
         sys.exit("a debugger or a coverage tool starts with each Python process")
+    atexit.register(preloaded.keep_at_exit)  # before the imports, so that it runs after their handlers
     _import_modules(sys.argv[3:])
     if _has_lasting_thread():
         sys.exit("a thread starts with each Python process or with a preloaded module, and a fork would not have it")
@@ -77,8 +79,17 @@ def _import_modules(of_project: Sequence[str]) -> None:
             importlib.import_module(f"tautolog.testing.simulation.{name}")
         for name in of_project:
             importlib.import_module(name)
+        _do_common_work()
         preloaded.record()
     gc.freeze()  # a collection in a fork would copy each page of the template
+
+
+def _do_common_work() -> None:
+    """Do once what the process of each test would do in the same way."""
+    from tautolog.testing.simulation import exploring, patches  # noqa: PLC0415  # `main` decides when to import
+
+    exploring.load_broker()
+    patches.list_patchers()
 
 
 def _serve(session: socket.socket, session_pid: int) -> list[int]:

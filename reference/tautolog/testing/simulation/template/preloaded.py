@@ -40,6 +40,15 @@ def record() -> None:
             }
 
 
+def keep_at_exit() -> None:
+    """At the end of a fork: hide the template's modules from Python, which would copy all their pages to free them.
+
+    `_modules` keeps them alive. Python still tears the other modules down, so it closes a file of a `conftest.py`.
+    """
+    for name in _modules.keys() - {"builtins"}:
+        sys.modules.pop(name, None)
+
+
 def replaced() -> list[str]:
     """In a fork, where a fresh process imports the simulator: return the names that have another meaning now."""
     return list(_replaced())

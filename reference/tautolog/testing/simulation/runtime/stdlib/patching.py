@@ -14,6 +14,9 @@ from typing import Any, Final, TypeVar
 
 Function = TypeVar("Function", bound=Callable[..., Any])
 
+identity: Final[Callable[[object], int]] = object.__hash__
+"""Like `id`, but it calls no audit hook. That of `files` would triple the time of a search of all modules."""
+
 _IMMUTABLE: Final = 1 << 8
 _FLAGS_AT: Final = object.__basicsize__ + 19 * ctypes.sizeof(ctypes.c_void_p)
 """The place of `tp_flags` in CPython's `PyTypeObject`."""

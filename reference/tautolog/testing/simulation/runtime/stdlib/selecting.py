@@ -11,7 +11,7 @@ from functools import partial
 from selectors import EVENT_READ, EVENT_WRITE
 from typing import Any, Final
 
-from tautolog.testing.simulation.runtime.stdlib.patching import put
+from tautolog.testing.simulation.runtime.stdlib.patching import identity, put
 from tautolog.testing.simulation.runtime.stdlib.sockets import FIRST_DESCRIPTOR, endpoints
 from tautolog.testing.simulation.runtime.threads import current_thread, switch_point, wait_until
 from tautolog.testing.simulation.runtime.unsupported import may_use_real_system, stop
@@ -116,4 +116,4 @@ def install() -> dict[int, Any]:
     for name in ("epoll", "kqueue"):
         if hasattr(select, name):
             put(select, name, lambda *_, name=name, **__: stop(f"select.{name}"))
-    return {id(select.select): _select, id(select.poll): _Poll}
+    return {identity(select.select): _select, identity(select.poll): _Poll}

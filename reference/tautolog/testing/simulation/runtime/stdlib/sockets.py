@@ -16,7 +16,7 @@ from collections.abc import Callable
 from typing import Any, Final
 
 from tautolog.sim.transport import SimServer, SimTransport
-from tautolog.testing.simulation.runtime.stdlib.patching import put
+from tautolog.testing.simulation.runtime.stdlib.patching import identity, put
 from tautolog.testing.simulation.runtime.threads import (
     Threads,
     Waiters,
@@ -423,7 +423,7 @@ class Socket(socket.socket):
 
 
 def install() -> dict[int, Any]:
-    """Let programs create simulated sockets. Return the substitutes for functions, by the ids of the originals."""
+    """Let programs create simulated sockets. Return the substitutes for functions, by the `identity` of the originals."""
     create = _RealSocket.__new__
 
     def new(cls: type[socket.socket], *arguments: Any, **options: Any) -> socket.socket:
@@ -453,10 +453,10 @@ def install() -> dict[int, Any]:
         return Socket(socket.AF_UNIX, fileno=one.descriptor), Socket(socket.AF_UNIX, fileno=other.descriptor)
 
     return {
-        id(socket.getaddrinfo): getaddrinfo,
-        id(socket.socketpair): socketpair,
-        id(socket.gethostbyname): find,
-        id(socket.gethostbyname_ex): lambda host: (find(host), [], [find(host)]),
-        id(socket.gethostbyaddr): lambda host: (find(host), [], [find(host)]),
-        id(socket.getnameinfo): lambda address, _flags: (address[0], str(address[1])),
+        identity(socket.getaddrinfo): getaddrinfo,
+        identity(socket.socketpair): socketpair,
+        identity(socket.gethostbyname): find,
+        identity(socket.gethostbyname_ex): lambda host: (find(host), [], [find(host)]),
+        identity(socket.gethostbyaddr): lambda host: (find(host), [], [find(host)]),
+        identity(socket.getnameinfo): lambda address, _flags: (address[0], str(address[1])),
     }

@@ -18,7 +18,7 @@ from typing import Any, Final
 from weakref import WeakKeyDictionary
 
 from tautolog.sim.loop import SimFuture, SimTask
-from tautolog.testing.simulation.runtime.stdlib.patching import put, redirect, replaces
+from tautolog.testing.simulation.runtime.stdlib.patching import identity, put, redirect, replaces
 from tautolog.testing.simulation.runtime.threads import (
     SimThread,
     Threads,
@@ -71,7 +71,7 @@ class Exit:
 
 
 def install() -> dict[int, Any]:
-    """Replace the methods. Return the substitutes for functions that modules may have imported, by the ids of the originals."""
+    """Replace the methods. Return the substitutes for functions that modules may have imported, by `identity`."""
     _install_thread()
     _install_local()
     _install_pools()
@@ -91,7 +91,7 @@ def install() -> dict[int, Any]:
         threading.enumerate: lambda: [_handle(one) for one in current_thread().threads.alive],
         threading.active_count: lambda: len(current_thread().threads.alive),
     }
-    return {id(real): partial(in_threads, simulated, real) for real, simulated in substitutes.items()}
+    return {identity(real): partial(in_threads, simulated, real) for real, simulated in substitutes.items()}
 
 
 def _sleep(seconds: float) -> None:
