@@ -11,8 +11,8 @@ import click
 from tautolog import __version__
 from tautolog.cli import windows
 from tautolog.cli.errors import UNKNOWN, Problem, Usage, abandon_output, run
+from tautolog.cli.lasting import lasting_imports, own_process
 from tautolog.client.errors import Failed, InvalidInput
-from tautolog.common.importing import without_collections
 
 SECTIONS = {
     "Prove, simulate and replay": {
@@ -88,7 +88,7 @@ class LazyCommands(click.Group):
             return None
         if cmd_name in windows.POSIX_ONLY:
             windows.require_posix(f"the command {cmd_name}")
-        with without_collections():
+        with lasting_imports():
             module = import_module(f"tautolog.cli.{COMMANDS[cmd_name][0]}")
         command: click.Command = getattr(module, cmd_name.replace("-", "_"))
         return command
@@ -141,4 +141,5 @@ def tautolog() -> None:
 
 def main() -> None:
     """Run the command line."""
+    own_process()
     run(tautolog)

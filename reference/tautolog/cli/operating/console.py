@@ -19,6 +19,7 @@ import click
 from tautolog.cli import logs, printing
 from tautolog.cli.addresses import parse_address
 from tautolog.cli.errors import Usage
+from tautolog.cli.lasting import lasting_imports
 from tautolog.cli.operating.top import metrics_option
 from tautolog.cli.remote import cluster_options
 from tautolog.cli.schemas import decoder_for, registry_option
@@ -64,12 +65,13 @@ def console(
     Every visitor acts with this command's permissions. The console therefore requires a token if it has client configs or registry
     credentials, or if other machines can reach it. The printed URL contains a random token; set TAUTOLOG_CONSOLE_TOKEN to use your own.
     """
-    from tautolog.client.reading.overview import OverviewReader
-    from tautolog.common.web import WebServer
-    from tautolog.console import workers
-    from tautolog.console.access import Access
-    from tautolog.console.application import Application
-    from tautolog.console.watch import Watch
+    with lasting_imports():
+        from tautolog.client.reading.overview import OverviewReader
+        from tautolog.common.web import WebServer
+        from tautolog.console import workers
+        from tautolog.console.access import Access
+        from tautolog.console.application import Application
+        from tautolog.console.watch import Watch
 
     logs.start("info", of_serve or "plain")
     workers.check(store)

@@ -14,12 +14,12 @@ import click
 from tautolog.cli import errors, option_types, printing
 from tautolog.cli.addresses import parse_address
 from tautolog.cli.errors import BUG, DISK_FAILED, DISK_REFUSED, DONE, Usage
+from tautolog.cli.lasting import lasting_imports
 from tautolog.cli.server import service
 from tautolog.cli.server.development import DevelopmentOptions, development_options
 from tautolog.cli.server.observing import ObservingOptions, observing_options
 from tautolog.client.config_files import read_settings
 from tautolog.common import standard_error, values
-from tautolog.common.importing import without_collections
 from tautolog.common.passwords import has_value, only_name
 from tautolog.net.disk.directory import Refused
 
@@ -153,7 +153,7 @@ def serve(
     """
     standard_error.buffer()  # the warnings about the configs come before the log
     development.begin()
-    with without_collections():
+    with lasting_imports():
         from tautolog.cli.server import spellings, topics
         from tautolog.cli.server.environment import read_environment, unused_volumes
         from tautolog.core import forgotten_configs

@@ -11,6 +11,7 @@ from click.core import ParameterSource
 
 from tautolog.cli import option_types, printing
 from tautolog.cli.errors import Usage
+from tautolog.cli.lasting import lasting_imports
 from tautolog.cli.workers.work_launch import launch, worker_options
 
 
@@ -34,9 +35,10 @@ def route(context: click.Context, /, file: Path, *, check: bool, partitioner: st
     SIGTERM or Ctrl-C stops the command cleanly.
     """
     try:
-        from tautolog.worker import UsageError
-        from tautolog.worker.routes import copying
-        from tautolog.worker.routes.file import read
+        with lasting_imports():
+            from tautolog.worker import UsageError
+            from tautolog.worker.routes import copying
+            from tautolog.worker.routes.file import read
     except ImportError as error:
         raise Usage(str(error)) from error
 

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from tautolog.cli.errors import Usage
+from tautolog.cli.lasting import lasting_imports
 from tautolog.cli.workers.work_launch import launch, worker_options
 
 if TYPE_CHECKING:
@@ -41,8 +42,9 @@ def work(context: click.Context, /, targets: tuple[str, ...], **options: Any) ->
 def load(target: str) -> Worker:
     """Import the worker that `MODULE:WORKER` names."""
     try:
-        from tautolog.worker import UsageError, Worker
-        from tautolog.worker.django_hooks.setup import with_django
+        with lasting_imports():
+            from tautolog.worker import UsageError, Worker
+            from tautolog.worker.django_hooks.setup import with_django
     except ImportError as error:
         raise Usage(str(error)) from error
 
