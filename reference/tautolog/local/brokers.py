@@ -34,6 +34,7 @@ from tautolog.core.runtime.store_calls import URL
 from tautolog.core.services import CLIENTS
 from tautolog.local import node_file
 from tautolog.local.process import Fork, ready_on
+from tautolog.local.warming import prepare_forks
 from tautolog.net.addresses import WILDCARDS, join, read_listeners, read_voters, write_listeners
 from tautolog.net.disk.directory import CONFIG, MARKER, Refused, check, fresh_id
 from tautolog.net.run import check_security, listen
@@ -95,6 +96,7 @@ def serve_all(plan: Plan, command: Callable[[], None], ready: Callable[[str], No
     cannot start at all.
     """
     configs = configure(plan)
+    prepare_forks()
     processes: dict[int, Fork] = {}
     try:
         for number, path in configs.items():

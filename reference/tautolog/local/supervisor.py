@@ -11,6 +11,7 @@ broker is a fork of this program, so it starts fast.
 from __future__ import annotations
 
 import asyncio
+import gc
 import json
 import os
 import sys
@@ -19,8 +20,12 @@ from operator import attrgetter
 from pathlib import Path
 from typing import Any, Final
 
-from tautolog.local.broker_process import BrokerError, lines_of
-from tautolog.local.cluster import Cluster
+from tautolog.common.importing import without_collections
+
+with without_collections():
+    from tautolog.local.broker_process import BrokerError, lines_of
+    from tautolog.local.cluster import Cluster
+    from tautolog.local.warming import prepare_forks
 
 PARENT_CHECK_S: Final = 1.0
 """How often the program looks whether its parent still runs. A forked child of pytest can keep the standard input open."""
@@ -74,4 +79,6 @@ async def serve(supervisor: Supervisor) -> None:
 
 
 if __name__ == "__main__":
+    prepare_forks()
+    gc.freeze()  # the modules are no garbage, and Python would search them several times as it exits
     asyncio.run(serve(Supervisor(Path(sys.argv[1]))))
