@@ -1,8 +1,8 @@
 """Forks brokers from a warm process, the template, because most of them spend more time on imports than on their test.
 
 A fork gets the arguments, the environment, the folder, the limits and the streams of its command. It has imported more
-modules than a fresh broker, and shares memory with the template. So the guides, and tests of start-up, signals, imports
-and memory, use `tautolog.local.served.Served`, which starts fresh processes.
+modules than a fresh broker, shares memory with the template, and exits without freeing its modules. So the guides, and
+tests of start-up, signals, imports and memory, use `tautolog.local.served.Served`, which starts fresh processes.
 
 Only Linux has a template, because the libraries of macOS can crash in a fork.
 """

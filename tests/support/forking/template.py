@@ -1,5 +1,6 @@
 """The program of the template. Its standard input is a socket, and each request there is for one fork."""
 
+import atexit
 import gc
 import json
 import os
@@ -13,10 +14,14 @@ from contextlib import suppress
 from importlib import import_module
 
 from tautolog.core import api
+from tautolog.local.warming import prepare_forks
 from tautolog.protocol import codec, schema
 from tautolog.protocol.messages.api_keys import NAMES
 
-PRELOADED = ("net.run", "cli.main", "cli.server.serve", "local.cluster", "local.brokers")
+PRELOADED = (
+    *("net.run", "net.options", "local.cluster", "local.brokers", "cli.main", "cli.logs"),
+    *("cli.server.serve", "cli.server.environment", "cli.server.spellings", "cli.server.topics"),
+)
 MAX_REQUEST_BYTES = 1 << 18
 
 
@@ -25,6 +30,7 @@ def warm_up():
     for name in PRELOADED:
         import_module(f"tautolog.{name}")
     api.import_all()
+    prepare_forks()
     newest = [[key, schema.load(name).request.versions.last] for key, name in NAMES.items()]
     codec.compile_all([newest, newest])
     gc.freeze()  # a collection in a fork would copy each page of the template
@@ -89,7 +95,25 @@ def become(request, descriptors):
     sys.argv[1:] = request["arguments"]
 
 
-if __name__ == "__main__":
+def main():
+    codes = []
+
+    @atexit.register  # before the handlers of the broker, so that it runs after them, and after the threads have ended
+    def skip_teardown():
+        """Python would free each module, and copy nearly each page of the template for that."""
+        if codes and isinstance(codes[0], int):
+            sys.stdout.flush()
+            sys.stderr.flush()
+            os._exit(codes[0])
+
     warm_up()
     become(*serve())
-    runpy.run_module("tautolog", run_name="__main__", alter_sys=True)
+    try:
+        runpy.run_module("tautolog", run_name="__main__", alter_sys=True)
+    except SystemExit as leaving:
+        codes.append(leaving.code)
+        raise
+
+
+if __name__ == "__main__":
+    main()
