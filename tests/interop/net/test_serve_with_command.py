@@ -21,6 +21,11 @@ os.dup2(output, 1)
 signal.signal(signal.SIGINT, signal.SIG_DFL)  # tests that run in the background ignore it
 os.execv(sys.argv[1], sys.argv[1:])
 """
+WITH_SIGHUP = """
+import os, signal, sys
+signal.signal(signal.SIGHUP, signal.SIG_DFL)  # `nohup` ignores it, and then a shell cannot trap it
+os.execv(sys.argv[1], sys.argv[1:])
+"""
 AWAITS_SIGNALS = """
 import os, signal, socket, sys
 awaited = {signal.SIGINT, signal.SIGTERM, signal.SIGHUP}
@@ -87,9 +92,8 @@ def test_command_gets_each_signal_once_and_still_has_its_broker(has_terminal, tm
 
 def test_kill_leaves_no_command_no_broker_and_no_data(tmp_path):
     script = "trap echo HUP; (trap '' HUP; exec sh -c 'echo $$; exec sleep 200') & wait; wait"
-    with Program(
-        [*SERVE, "--brokers=2", "--", "sh", "-c", script], stdout=subprocess.PIPE, start_new_session=True
-    ) as serve:
+    words = [sys.executable, "-c", WITH_SIGHUP, *SERVE, "--brokers=2", "--", "sh", "-c", script]
+    with Program(words, stdout=subprocess.PIPE, start_new_session=True) as serve:
         pids = [int(serve.stdout.readline()), *(int(file.read_text()) for file in tmp_path.glob("*/data/*/pid"))]
         serve.send_signal(signal.SIGHUP)
         serve.stdout.readline()  # it passes signals on, so it has finished the start of the command
