@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import itertools
+import time
 from contextlib import asynccontextmanager
 
 from aiokafka import AIOKafkaConsumer, AIOKafkaProducer, TopicPartition
@@ -86,13 +87,19 @@ async def running(*workers):
             await asyncio.gather(*tasks)
 
 
-async def until(condition):
-    """Call `condition` until its result is true, and return this result."""
+async def until(condition, *, max_pause_s=0.1):
+    """Call `condition` until its result is true, and return this result.
+
+    A condition that must be awaited asks a server, which costs both sides milliseconds. So its pauses grow with the
+    wait, up to `max_pause_s`. Lower that for a state that does not last.
+    """
+    began = time.monotonic()
     async with asyncio.timeout(TIMEOUT_S):
         while True:
-            found = condition()
+            found, pause_s = condition(), 0.0
             if asyncio.iscoroutine(found):
                 found = await found
+                pause_s = min((time.monotonic() - began) / 4, max_pause_s)
             if found:
                 return found
-            await asyncio.sleep(0.01)
+            await asyncio.sleep(max(pause_s, 0.01))

@@ -6,9 +6,10 @@ import time
 
 from confluent_kafka import Producer
 
+from support.asking import ask_until
 from support.command import command
 from support.forking import Served
-from support.served import TIMEOUT_S, wait_for
+from support.served import TIMEOUT_S
 from tautolog.core import last_time
 from tautolog.core.quorum import notes
 from tautolog.core.runtime.node import METADATA_FOLDER
@@ -39,9 +40,9 @@ def test_operator_confirms_the_date_after_a_long_downtime(tmp_path):
         served.settings |= {"log.retention.ms": MONTH_MS // 2, "log.retention.check.interval.ms": 500}
         served.settings["clock.settle.ms"] = 1
         served.start()
-        wait_for(advice)
+        ask_until(advice)
         assert "nothing was confirmed" in run("cluster confirm-date 2001-02-03", 1)
         assert "old" in run("consume orders")
         run(re.search(r"tautolog (.+?) --bootstrap", advice())[1].replace("YYYY-MM-DD", time.strftime("%Y-%m-%d")))
-        wait_for(lambda: "old" not in command("consume", "orders", "--bootstrap", served.bootstrap)[1])
+        ask_until(lambda: "old" not in command("consume", "orders", "--bootstrap", served.bootstrap)[1])
         assert not advice()

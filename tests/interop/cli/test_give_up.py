@@ -4,6 +4,7 @@ import json
 import re
 import shutil
 
+from support.asking import ask_until
 from support.command import command
 from support.forking import Served
 from support.served import wait_for
@@ -25,7 +26,7 @@ def problem(served, kind):
         ]
         return found
 
-    wait_for(reported)
+    ask_until(reported)
     return found[0]
 
 

@@ -5,6 +5,7 @@ import json
 import pytest
 from click.testing import CliRunner
 
+from support.asking import ask_until
 from support.forking import Served
 from support.served import wait_for
 from support.wire.raw_client import RawClient
@@ -193,7 +194,7 @@ def test_broker_that_is_down_holds_back_only_the_partitions_without_a_leader(tmp
         fill(served, "jobs", [[1, 3], [2, 3], [1, 2]], {"min.insync.replicas": "2"})
         fill(served, "single", [[3], [3], [1], [2]])
         served.end(3)
-        wait_for(lambda: all(3 not in row["isr"] for topic in ("jobs", "single") for row in partitions(served, topic)))
+        ask_until(lambda: all(3 not in row["isr"] for topic in ("jobs", "single") for row in partitions(served, topic)))
         result = run(served, "topic delete-records jobs --before latest")
         assert [row["start"] for row in partitions(served, "jobs")] == [1, 1, 1]
         assert "the deleted records of jobs:0, jobs:1 can return" in result.stderr

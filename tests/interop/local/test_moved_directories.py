@@ -6,9 +6,10 @@ import shutil
 import tomllib
 from contextlib import ExitStack
 
+from support.asking import ask_until
 from support.command import command
 from support.forking import Served
-from support.served import TIMEOUT_S, wait_for
+from support.served import TIMEOUT_S
 from support.tiered.tiered_topics import SETTINGS, TOPIC, ask, assert_has, await_upload, create, problems, write
 
 
@@ -40,15 +41,15 @@ def test_restored_broker_reads_again_after_the_advised_commands(serve, tmp_path)
     shutil.copytree(broker.data, tmp_path / "backup")
     bases = sorted({int(one.name[:20]) for one in store.rglob("*.data")})
     ask(broker.start(), "topic", "delete-records", TOPIC, "--before", str(bases[2]))
-    wait_for(lambda: min(int(one.name[:20]) for one in store.rglob("*.data")) == bases[2])
+    ask_until(lambda: min(int(one.name[:20]) for one in store.rglob("*.data")) == bases[2])
     broker.stop()
     shutil.rmtree(broker.data)
     (tmp_path / "backup").rename(broker.data)
     broker.start()
     for kind in ("remote-storage-read-only", "remote-data-missing"):
-        wait_for(lambda kind=kind: kind in problems(broker))
+        ask_until(lambda kind=kind: kind in problems(broker))
         found = json.loads(command("cluster", "health", "--json", "--bootstrap", broker.bootstrap)[1])["problems"]
         advice = next(one["advice"] for one in found if one["kind"] == kind)
         ask(broker, *re.search(r": tautolog ([^:]+) --bootstrap \S+$", advice)[1].split())
-    wait_for(lambda: "remote-data-missing" not in problems(broker))
+    ask_until(lambda: "remote-data-missing" not in problems(broker))
     assert_has(broker, range(bases[2], 600))

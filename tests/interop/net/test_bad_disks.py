@@ -8,6 +8,7 @@ from contextlib import closing
 import pytest
 from kafka import KafkaProducer
 
+from support.asking import ask_until
 from support.command import command
 from support.served import wait_for
 from support.sizes import size
@@ -51,7 +52,7 @@ def outlives(cluster, kind, begin, end):
         wait_for(lambda: re.search("broker 2 (does not work|has stopped sending heartbeats)", cluster.log_text()))
         assert write() == [2, 2, 2]
         # The log line comes before each broker knows the new in-sync replicas.
-        wait_for(lambda: {kind, "under-replicated"} <= kinds_of_problems(cluster))
+        ask_until(lambda: {kind, "under-replicated"} <= kinds_of_problems(cluster))
         end()
         assert not command("cluster", "health", "--wait", "60", "--bootstrap", cluster.bootstrap)[0]
         assert write() == [3, 3, 3]

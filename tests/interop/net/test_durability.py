@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 
+from support.asking import ask_until
 from support.command import command
 from support.forking import Served
 from support.served import wait_for
@@ -136,7 +137,7 @@ def test_damaged_log_end_is_truncated_and_reported(killed, tmp_path, damage):
     with Served(tmp_path) as broker:
         if damage is flipped:  # no crash explains it, so the only replica waits for an operator
             bootstrap = "--bootstrap", broker.bootstrap
-            wait_for(lambda: "cluster give-up" in command("cluster", "health", *bootstrap)[1])
+            ask_until(lambda: "cluster give-up" in command("cluster", "health", *bootstrap)[1])
             assert command("cluster", "give-up", "t:0", *bootstrap)[0] == 0
             assert command("cluster", "health", "--wait", "60", *bootstrap)[0] == 0
         with RawClient(broker.address) as client:

@@ -9,6 +9,7 @@ from contextlib import ExitStack
 import pytest
 from click.testing import CliRunner
 
+from support.asking import ask_until
 from support.command import command
 from support.forking import Served
 from support.served import TIMEOUT_S, wait_for
@@ -175,7 +176,7 @@ def test_founder_that_has_become_only_a_controller_is_removed_as_a_broker_and_ke
         assert "is still running" in run("remove 1")[1]
         first.stop()
         with later:
-            wait_for(lambda: re.findall(r"\[([a-z-]+)\]", run("health")[1]) == ["broker-down"])
+            ask_until(lambda: re.findall(r"\[([a-z-]+)\]", run("health")[1]) == ["broker-down"])
             assert run("remove 1") == (0, "removed node 1 from the brokers\n")
             assert run(f"health --wait {TIMEOUT_S}") == (0, "the cluster is healthy\n")
             assert run("balance") == (0, "the cluster is balanced\n")

@@ -9,6 +9,7 @@ from contextlib import ExitStack
 import pytest
 from click.testing import CliRunner
 
+from support.asking import ask_until
 from support.forking import Served
 from support.observed import get, metrics_urls
 from support.served import wait_for
@@ -179,7 +180,7 @@ def test_single_broker_grows_and_then_loses_its_disk(tmp_path):
     with ExitStack() as stack:
         start(stack, nodes)
         run(nodes[1], "cluster", "replicate", "3")
-        wait_for(lambda: run(nodes[1], "cluster", "voters").count("voter") == 3)
+        ask_until(lambda: run(nodes[1], "cluster", "voters").count("voter") == 3)
         for node in nodes:
             node.kill()
             shutil.rmtree(node.data)

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from support.served import wait_for
+from support.asking import ask_until
 from support.sizes import needs_minutes, size
 from tautolog.local.programs.names import PAIR
 from tautolog.local.python import TAUTOLOG
@@ -56,7 +56,7 @@ def test_shop_takes_the_stock_once_and_reminds_once(kafka, postgresql, tmp_path)
         cwd=tmp_path,
         dependencies={"db": f"127.0.0.1:{postgresql.port}"},
     )
-    wait_for(lambda: database.ask("SELECT to_regclass('orders')") != [(None,)])
+    ask_until(lambda: database.ask("SELECT to_regclass('orders')") != [(None,)])
     database.ask("INSERT INTO products SELECT generate_series(1, 20000), 100")
     database.ask("INSERT INTO orders (id) SELECT name FROM products")
     done = """

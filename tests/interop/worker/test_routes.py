@@ -168,7 +168,8 @@ def test_command_copies_each_record_once_and_in_order_although_it_is_killed(boot
         send(env, *({"key": f"{n % 50}.{n % 2}", "value": str(n)} for n in numbers))
         with subprocess.Popen(command, cwd=tmp_path, stdout=subprocess.DEVNULL) as process:
             try:
-                run(until(lambda step=step, numbers=numbers: passed(count if step == 3 else numbers.start + 1)))
+                offsets = count if step == 3 else numbers.start + 1
+                run(until(lambda offsets=offsets: passed(offsets), max_pause_s=0))  # the kill must hit the copying
             finally:
                 os.kill(process.pid, signal.SIGTERM if step == 3 else signal.SIGKILL)
     assert process.returncode == 0

@@ -16,6 +16,7 @@ import psycopg
 import pytest
 from click.testing import CliRunner
 
+from support.asking import ask_until
 from support.served import TIMEOUT_S, wait_for
 from support.workers import QUICK, Environment, running, until
 from tautolog.cli.main import tautolog
@@ -73,9 +74,9 @@ def test_scaled_workers_run_each_tick_once_and_report_it(bootstrap, tmp_path):
             wait_for_more_calls()
             os.kill(int(calls("poll")[-1][-1]), signal.SIGKILL)
             wait_for_more_calls()
-            wait_for(lambda: re.search(r'next_tick_timestamp_seconds\{.*schedule="leap".*\} [\d.]+e\+09', metrics()))
-            wait_for(lambda: re.search(r'last_tick_timestamp_seconds\{.*schedule="poll"', metrics()))
-            wait_for(shows_ticks)
+            ask_until(lambda: re.search(r'next_tick_timestamp_seconds\{.*schedule="leap".*\} [\d.]+e\+09', metrics()))
+            ask_until(lambda: re.search(r'last_tick_timestamp_seconds\{.*schedule="poll"', metrics()))
+            ask_until(shows_ticks)
         finally:
             work.terminate()
     assert work.returncode == 0

@@ -7,6 +7,7 @@ from contextlib import ExitStack, contextmanager
 
 import pytest
 
+from support.asking import ask_until
 from support.served import wait_for
 from support.servers.redis_server import MISSING, RedisServer, find
 from tautolog.local.ports import free_port
@@ -57,7 +58,7 @@ class Setup:
     def join(self, node):
         node.ask("CLUSTER", "MEET", "127.0.0.1", self.primary.port, self.primary.bus)
         for one in (self.primary, node):
-            wait_for(lambda one=one: "cluster_state:ok" in one.ask("CLUSTER", "INFO"))
+            ask_until(lambda one=one: "cluster_state:ok" in one.ask("CLUSTER", "INFO"))
         wait_for(lambda: node.id in self.primary.ask("CLUSTER", "NODES"))
 
 

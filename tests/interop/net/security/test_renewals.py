@@ -4,6 +4,7 @@ import json
 import re
 from contextlib import ExitStack
 
+from support.asking import ask_until
 from support.command import command
 from support.forking import Served
 from support.observed import metrics_urls, scrape
@@ -70,14 +71,14 @@ def test_cluster_names_refused_certificates_and_survives_the_loss_of_its_control
         Pair("node", CA, only_server=True).install(nodes[0].folder)
         Pair("kafka2", CA).install(nodes[1].folder)
         Pair("node", CA, only_server=True).install(nodes[2].folder)
-        wait_for(lambda: [problem["kind"] for problem in problems()] == ["certificate-unusable"] * 3)
+        ask_until(lambda: [problem["kind"] for problem in problems()] == ["certificate-unusable"] * 3)
         assert "reports that node 3 keeps its old certificate" in str(problems())
         code, text = ask("cluster ok-to-stop 3")
         assert (code, "[certificate-unusable]" in text) == (1, True), text
 
         leader = next(row["node"] for row in json.loads(ask("cluster voters --json")[1]) if row["state"] == "leader")
         nodes[leader - 1].kill()
-        wait_for(lambda: ask("topic create after --replication-factor 1")[0] == 0 or "after" in ask("topic list")[1])
+        ask_until(lambda: ask("topic create after --replication-factor 1")[0] == 0 or "after" in ask("topic list")[1])
 
         for each in nodes:
             Pair("node", CA).install(each.folder)
@@ -88,12 +89,12 @@ def test_cluster_names_refused_certificates_and_survives_the_loss_of_its_control
         for broken in (1, 3):  # a key without its certificate stops the next start of that node alone
             pair = Pair("node", CA)
             write(nodes[broken - 1].folder / "node.key", pair.key)
-            wait_for(problems)
+            ask_until(problems)
             verdicts = {number: ask(f"cluster ok-to-stop {number}")[1] for number in (1, 2, 3)}
             refused = [number for number, text in verdicts.items() if re.search("error: .*not-loaded", text)]
             assert refused == [broken], verdicts
             pair.install(nodes[broken - 1].folder)
-            wait_for(lambda: not problems())
+            ask_until(lambda: not problems())
 
         Pair("node", CA, age=360, left=-1).install(nodes[1].folder)
         (problem,) = problems()
