@@ -30,6 +30,7 @@ from tautolog.campaign.run import Result, make_run
 from tautolog.campaign.runs.base import BaseRun
 from tautolog.campaign.swarm.features import FLAGS, Feature, Focus, Mix, draw_mix
 from tautolog.campaign.swarm.shipped import SUBJECTS
+from tautolog.common.garbage import rare_collections
 from tautolog.core.broker import Broker
 from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.runtime.protections import Protection
@@ -78,6 +79,7 @@ _OF_BROKERS: Final = ("disk", "directory", "store", "cluster")
 """Like `wipe`, the faults of these layers mean nothing for a client."""
 
 
+@rare_collections()  # until the run is garbage, so that the next collection frees it instead of keeping it
 def run_plan(
     plan: Plan,
     watch: Watch | None = None,

@@ -14,6 +14,7 @@ from tautolog.campaign.runs.healing import HealingRun
 from tautolog.campaign.runs.result import Result as Result  # noqa: PLC0414  # the docs show it here
 from tautolog.campaign.runs.swarm import SwarmRun, mix_of
 from tautolog.campaign.swarm.features import Focus, Mix
+from tautolog.common.garbage import rare_collections
 from tautolog.invariants.choice import Checks
 from tautolog.invariants.refinement.lines import why_shortened
 from tautolog.net.server.node import Fsync
@@ -51,6 +52,7 @@ class RunFailed(Exception):  # noqa: N818  # it is a bug, not an error of the ca
     """A run failed without a verdict, because of a bug in the simulator or its clients. The text has the seed."""
 
 
+@rare_collections()  # until the run is garbage, so that the next collection frees it instead of keeping it
 def run_seed(
     seed: int,
     profile: Profile,
