@@ -139,7 +139,9 @@ def test_lost_commit_excuses_no_rewind_below_the_surviving_one(monkeypatch):
 
 def test_group_may_start_again_only_if_its_offsets_have_expired(monkeypatch):
     def rewound(*faults):
-        results = (run_plan(variant(seed, [Feature.CLASSIC_GROUP, Feature.GROUP_EXPIRY], faults)) for seed in range(40))
+        features = [Feature.CLASSIC_GROUP, Feature.GROUP_EXPIRY]
+        # Few seeds let the offsets expire. 27 does, and the others may do so after a change of the broker.
+        results = (run_plan(variant(seed, features, faults)) for seed in (27, *range(40)))
         return next(result for result in results if "committed-offset-regression" in result.verdict.anomalies)
 
     away = Fault(1500, "kill", ("classic-1",), 4000)

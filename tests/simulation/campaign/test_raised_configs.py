@@ -30,7 +30,7 @@ def test_bug_is_found_by_seeds_with_only_this_operator(monkeypatch, name, lag_ms
     kinds = [(kind, feature, 1_000_000, steps) for kind, feature, _, steps in choice.KINDS if kind is Raising]
     monkeypatch.setattr(choice, "KINDS", kinds)
     monkeypatch.setattr(clients, "draw_faults", lambda *_, **__: [])  # the other scenarios only make the search longer
-    for seed in range(4, 40):
+    for seed in (11, *range(4, 40)):  # 11 finds both bugs; the others may do so after a change of the broker
         mix = attrs.evolve(draw_mix(Seeded(seed), features=[Feature.RETENTION], brokers=3), timeout_ms=400, seconds=2)
         options = {"clients": ["operator-raising"], "configs": {"replica.lag.time.max.ms": lag_ms}}
         result = make_run(Seeded(seed), PROFILES["swarm"], None, seed=seed, mix=mix, **options).execute()
