@@ -20,7 +20,7 @@ USUAL_REQUESTS = [
 def read_entry_points_once():
     """pytest reads those of all installed packages at its start, and again for each name in a `pytest_plugins`."""
     read = metadata.Distribution.entry_points.fget
-    known = {one._path: read(one) for one in metadata.distributions() if type(one) is metadata.PathDistribution}
+    known = {dist._path: read(dist) for dist in metadata.distributions() if type(dist) is metadata.PathDistribution}
     metadata.PathDistribution.entry_points = property(lambda one: known[one._path] if one._path in known else read(one))
 
 

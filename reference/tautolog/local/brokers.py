@@ -110,7 +110,7 @@ def serve_all(plan: Plan, command: Callable[[], None], ready: Callable[[str], No
 
 
 def _watch(plan: Plan, processes: dict[int, Fork], ready: Callable[[str], None]) -> int:
-    """Read the output of the brokers until all have ended. Return `REFUSED` for a refused start, or the worst exit code."""
+    """Read the brokers' output until all have ended. Return `REFUSED` for a refused start, or the worst exit code."""
     stopping = False
     is_refused = False
 

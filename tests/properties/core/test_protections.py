@@ -190,5 +190,5 @@ def test_campaign_with_five_voters_finds_votes_of_an_earlier_round():
 @pytest.mark.slow
 @pytest.mark.parametrize("protection", size([Protection.KIP_106_CLEAN_ELECTION], [*PARTITIONS]), ids=str)
 def test_campaign_finds_the_bug_in_the_replicas(protection):
-    """Few seeds lead to an unclean election or to a diverging fetch that counts, so the search starts with two that do."""
+    """Few seeds lead to an unclean election or to a diverging fetch that counts, so two such seeds come first."""
     assert fails_only_without(protection, PARTITIONS[protection], [89, 183, *range(300)])

@@ -62,7 +62,7 @@ class WorkerOperator:
             self._ledger.resets.append((log, offset))
 
     async def answer(self):
-        """Run `group reset --to current` with `--ids new` or `--again` if a worker has stopped with one of two questions.
+        """Run `group reset --to current` with `--ids new` or `--again` if a worker has asked one of two questions.
 
         It may have saved progress of a deleted topic after the new one got its first message. Or `reset` has chosen
         the first unfinished offset, so it cannot tell what becomes of later messages. Any other stop fails the run.

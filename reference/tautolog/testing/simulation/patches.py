@@ -76,7 +76,7 @@ def _watch(kind: Any, on_created: Callable[[Any], object]) -> None:
 
 
 def list_patchers() -> list[Any]:
-    """What `find_patchers` returns. Only the first call in a process and its forks searches the heap; later patchers are noted."""
+    """Like `find_patchers`, but a process and its forks search the heap only once. Later patchers are noted."""
     kinds = _patcher_classes()
     if new := [kind for kind in kinds if kind not in _listed_classes]:
         _listed[:] = map(weakref.ref, find_patchers())

@@ -74,7 +74,7 @@ class Producer:
     coordinator_epoch: int = -1
     current_txn_first_offset: int = NO_OFFSET
     earlier_end: int = 0
-    """While its epoch has only markers, the offset after its last batch of an earlier epoch. Otherwise, or if unknown, 0."""
+    """While its epoch has only markers, the offset after its last earlier batch. Otherwise, or if unknown, 0."""
     encoded: tuple[bytes, bytes] | None = None
     """The result of `encode`, kept until the state changes, so that a snapshot encodes only the producers that were active."""
 

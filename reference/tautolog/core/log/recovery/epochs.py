@@ -46,7 +46,7 @@ def read_epochs(folder: LogFolder, segments: list[Segment], start_offset: int, e
 def _batch_boundary(folder: LogFolder, segments: list[Segment], offsets: range) -> int:
     """Return `offsets.start`, or the end of the batch that begins before that offset and contains it.
 
-    A deletion may end inside a batch: after one before offset 1, the file has no epoch for offset 0 of the batch 0 to 2.
+    A deletion may end inside a batch: after one before offset 1, the file has no epoch for offset 0 of batch 0 to 2.
     The replay must then go on until offset 3, because it sees only the batches that end in its range.
     """
     compacted_to = folder.config.compacted_to(folder.checkpoint.cleaned_to)

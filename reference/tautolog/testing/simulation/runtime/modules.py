@@ -115,7 +115,7 @@ class Modules:
         self.sort_loaded()
 
     def sort_loaded(self) -> None:
-        """Find the kind of each loaded module that has none yet. A look at the others would copy their pages in a fork."""
+        """Find the kind of each loaded module that has none. A fork would copy the pages of the others."""
         for name in [name for name in list(sys.modules) if name not in self._kinds]:
             module: Any = sys.modules.get(name)
             if (spec := spec_of(module)) is not None and self._sort(name, spec) is not ModuleKind.COMMON:

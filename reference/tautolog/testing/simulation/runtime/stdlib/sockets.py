@@ -423,7 +423,7 @@ class Socket(socket.socket):
 
 
 def install() -> dict[int, Any]:
-    """Let programs create simulated sockets. Return the substitutes for functions, by the `identity` of the originals."""
+    """Let programs create simulated sockets. Return the substitutes for functions, by `identity`."""
     create = _RealSocket.__new__
 
     def new(cls: type[socket.socket], *arguments: Any, **options: Any) -> socket.socket:
